@@ -51,8 +51,8 @@ type Configuration struct {
 	// Release is upgrade.release, and ReleaseState how far the site is with it. Both are empty if there is none.
 	Release      string               `json:"release,omitempty"`
 	ReleaseState rollout.ReleaseState `json:"release_state,omitempty"`
-	// Edits are what commands have changed in the configuration since it was applied.
-	Edits []roles.Edit `json:"edits,omitempty"`
+	// Overrides are the entries in which the site differs from its file.
+	Overrides []roles.Override `json:"overrides,omitempty"`
 	// Drift describes what lasts at the site and is not in its configuration.
 	Drift []string `json:"drift,omitempty"`
 	// Fleet is zero unless `muster fleet apply` manages the site.
@@ -117,9 +117,10 @@ type ConfigurationRequest struct {
 	Canary string `json:"canary,omitempty"`
 	// Now releases every [Interruption] that waits for the maintenance window or the end of a pause.
 	Now bool `json:"now,omitempty"`
-	// Fleet is stored in the same transaction as the new revision, and gets its number.
+	// Fleet marks a text from a fleet's directory, which ends the site's overrides. It is stored in the same transaction
+	// as the new revision, and gets its number. In a dry run it may be empty.
 	Fleet *roles.Fleet `json:"fleet,omitempty"`
-	// Overwrite confirms [ConfigurationPlan.Overwrites]. Without it, such a request is refused.
+	// Overwrite confirms [ConfigurationPlan.Overwrites]. Without it, such a request from a fleet is refused.
 	Overwrite bool `json:"overwrite,omitempty"`
 	// DryRun returns the plan without applying it.
 	DryRun bool `json:"dry_run,omitempty"`
@@ -143,8 +144,10 @@ type ConfigurationPlan struct {
 	Changes []ConfigurationChange `json:"changes,omitempty"`
 	// Ignored repeats those warnings that name something in the text that will not be in effect.
 	Ignored []string `json:"ignored,omitempty"`
-	// Overwrites are those of [Configuration.Edits] that the text reverses.
-	Overwrites []roles.Edit `json:"overwrites,omitempty"`
+	// Overrides are the entries in which the site will differ from the text.
+	Overrides []roles.Override `json:"overrides,omitempty"`
+	// Overwrites are those of [Configuration.Overrides] that the text replaces with another value.
+	Overwrites []roles.Override `json:"overwrites,omitempty"`
 	// IgnoredKeys are the per-node keys in the text. Each node keeps its own values for them.
 	IgnoredKeys []string               `json:"ignored_keys,omitempty"`
 	Warnings    []string               `json:"warnings,omitempty"`
@@ -219,18 +222,25 @@ func (p ConfigurationPlan) CheckEffect() error {
 		joinNamesTruncated(names), cause.Paragraph())
 }
 
-// Notes returns messages about the text: ignored keys and warnings.
+// Notes returns messages about the text: ignored keys, overrides and warnings.
 func (p ConfigurationPlan) Notes() (all []string) {
 	if len(p.IgnoredKeys) > 0 {
 		all = append(all, "per-node settings are ignored: "+roles.JoinNames(p.IgnoredKeys))
 	}
-	for _, edit := range p.Overwrites {
-		all = append(all, "warning: this overwrites the edit of "+edit.String())
+	for _, o := range p.Overrides {
+		all = append(all, describeOverride(o))
+	}
+	for _, o := range p.Overwrites {
+		all = append(all, "warning: the file has changed, so it replaces the override of "+o.String())
 	}
 	for _, warning := range p.Warnings {
 		all = append(all, "warning: "+warning)
 	}
 	return all
+}
+
+func describeOverride(o roles.Override) string {
+	return fmt.Sprintf("The site differs from the file in %s. %s", o, o.Advice)
 }
 
 // maxNames is the maximum number of nodes that a message lists.
@@ -296,8 +306,8 @@ func WriteConfiguration(w io.Writer, c Configuration) error {
 	if c.Release != "" {
 		b.line("Release %s: %s", c.Release, c.ReleaseState)
 	}
-	for _, edit := range c.Edits {
-		b.line("Edited: %s", edit)
+	for _, o := range c.Overrides {
+		b.line("%s", describeOverride(o))
 	}
 	for _, drift := range c.Drift {
 		b.line("Drift: %s", drift)

@@ -30,8 +30,8 @@ type Rollout struct {
 	Offers []RolloutOffer `json:"offers,omitempty"`
 	// LimitRate is upgrade.limit_rate, in bytes per second.
 	LimitRate int64 `json:"limit_rate,omitempty"`
-	// Edits describe what the request has changed in the site's configuration.
-	Edits []string `json:"edits,omitempty"`
+	// Changes describe the release and the values that the request has set.
+	Changes []string `json:"changes,omitempty"`
 	// Interruptions are set in the response to a start.
 	Interruptions Interruptions `json:"interruptions,omitempty"`
 }
@@ -169,8 +169,8 @@ func WithConditions(state string, conditions condition.Reports) string {
 // WriteRollout writes the output of `muster rollout status`.
 func WriteRollout(w io.Writer, r Rollout) error {
 	var b printer
-	for _, edit := range r.Edits {
-		b.line("%s", edit)
+	for _, change := range r.Changes {
+		b.line("%s", change)
 	}
 	if tag := r.Followed; tag != nil {
 		b.line("%s", tag.Describe(tag.Reason))

@@ -21,13 +21,15 @@ type User struct {
 	ID   string            `json:"id"`
 	Name string            `json:"name"`
 	Role roles.AccessLevel `json:"role"`
-	// AddedBy is who ran `muster user add`. It is empty for a user from the file that was last applied.
+	// AddedBy is who ran `muster user add`. It is empty for a user whom the site's file lists with this role.
 	AddedBy string `json:"added_by"`
 }
 
 // Access lists the ways into a site that Muster knows of.
 type Access struct {
 	Users []User `json:"users"`
+	// Overrides are the entries of p2p.users in which the site differs from its file.
+	Overrides []roles.Override `json:"overrides,omitempty"`
 	// Logins are those of the configuration that is in effect on the responding node, whose name is Node.
 	Logins []Login `json:"logins"`
 	Node   string  `json:"node"`
@@ -152,6 +154,9 @@ func WriteAccess(w io.Writer, a Access) error {
 	_ = WriteTable(&b, []string{"USER", "ROLE", "ADDED-BY", "ID"}, a.Users, func(u User) []string {
 		return []string{u.Name, string(u.Role), cmp.Or(u.AddedBy, "p2p.users"), u.ID}
 	})
+	for _, o := range a.Overrides {
+		b.line("%s", describeOverride(o))
+	}
 	if len(a.Logins) == 0 {
 		b.line("\nThe configuration of %s has no SSH logins.", a.Node)
 	} else {

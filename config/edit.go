@@ -41,9 +41,6 @@ func Edit(text []byte, key string, value any) (edited []byte, isInPlace bool, er
 	if err != nil {
 		return nil, false, err
 	}
-	if key == "applications.values" { // their secrets may have other paths
-		text = encryptedPathsComment.ReplaceAll(text, nil)
-	}
 	// YAML has many styles, so check that the edit of the lines has had the right effect and no other.
 	edited = editText(text, key, encoded)
 	got, want := parseRaw("", edited), parseRaw("", rewritten)
@@ -182,21 +179,6 @@ func lastLine(lines [][]byte, key *yaml.Node, last int) int {
 	}
 	return last
 }
-
-// Value returns applications.values for [SetKey]. Each scalar keeps its form, so Helm reads the same values from it.
-func (v ChartValues) Value() (map[string]*yaml.Node, error) {
-	charts := map[string]*yaml.Node{}
-	for name, text := range v {
-		var document yaml.Node
-		if yaml.Unmarshal([]byte(text), &document) != nil || len(document.Content) != 1 { // the error may quote a value
-			return nil, fmt.Errorf("the values of the chart %s are malformed", name)
-		}
-		charts[name] = document.Content[0]
-	}
-	return charts, nil
-}
-
-var encryptedPathsComment = regexp.MustCompile(`(?m)^` + tree.EncryptedPathsPrefix + `.*\n`)
 
 // ChangedPaths returns the sorted paths, such as "till.payment.key", at which v has a value that other does not have.
 func (v ChartValues) ChangedPaths(other ChartValues) (paths []string) {

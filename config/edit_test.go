@@ -4,8 +4,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/muster-edge/muster/config/tree"
 )
 
 func TestSetKey_ChangesNothingElse(t *testing.T) {
@@ -33,17 +31,4 @@ func TestSetKey_ChangesNothingElse(t *testing.T) {
 		require.NoError(t, err, name)
 		require.Equal(t, header+c.want, string(got), name)
 	}
-}
-
-func TestSetKey_RestoresValuesExactly(t *testing.T) {
-	old, _, err := ParseSite("old", []byte("#cloud-config\napplications.values: {till: {a: yes, b: 'no', c: 010, d: ~, 'on': \"x\\n\"}}\n"))
-	require.NoError(t, err)
-	value, err := old.Applications.Values.Value()
-	require.NoError(t, err)
-	text, err := SetKey([]byte("#cloud-config\n"+tree.EncryptedPathsPrefix+"[]\napplications: {values: {db: {a: 1}}}\n"), "applications.values", value)
-	require.NoError(t, err)
-	require.NotContains(t, string(text), tree.EncryptedPathsPrefix)
-	restored, _, err := ParseSite("restored", text)
-	require.NoError(t, err)
-	require.Equal(t, old.Applications.Values, restored.Applications.Values)
 }

@@ -280,7 +280,7 @@ var musterFields = []Field{
 		Key: "p2p.users",
 		Description: "[Remote users](../guides/fleet.md#manage-users), each with `name`, `role` (viewer, operator or " +
 			"admin) and the `key` that `muster login` prints. `muster user add` and " +
-			"`muster user remove` edit this list. Omitting it changes nothing; `[]` removes its users. A key " +
+			"`muster user remove` override single entries. Omitting it changes nothing; `[]` removes its users. A key " +
 			"that leaves the list stays removed until `muster user add`.",
 		KairosNote: "Muster only.",
 		impact:     atCommit, target: func(c *Config) any { return &c.P2P.Users },
@@ -537,8 +537,8 @@ var musterFields = []Field{
 	{
 		Key: "upgrade.release", Unit: "[oci:]NAME or ocifile:PATH",
 		Description: "The OS image or bundle that the site [runs](../guides/rollouts.md#name-the-release-in-the-" +
-			"configuration). A change starts a rollout, and its removal stops one. `muster rollout start` and `undo` edit " +
-			"it. A tag is resolved once. Without this key, a new site starts " +
+			"configuration). A change starts a rollout. Its removal keeps the release, except in a fleet. " +
+			"`muster rollout start` and `undo` override it. A tag is resolved once. Without this key, a new site starts " +
 			"the bundle on its installation media, if any.",
 		KairosNote: "Muster only.", check: checkRelease,
 		impact: atCommit, target: func(c *Config) any { return &c.Upgrade.Release },

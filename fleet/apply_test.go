@@ -238,8 +238,7 @@ func TestApply_HoldsRingForReleaseThatAnOperatorHasUndone(t *testing.T) {
 		f.release("v2")
 		f.run("3 done done waiting", Plan{})
 		pilot := f.sites["s0"]
-		pilot.text = strings.Replace(pilot.text, "shop:v2", "shop:v1", 1)
-		pilot.current.Edits = []roles.Edit{{Key: pathRelease, Author: "ben"}}
+		pilot.current.Overrides = []roles.Override{{Key: roles.OverrideRelease, Text: "v1", Author: "ben"}}
 		time.Sleep(2 * time.Hour)
 		f.run("4 edited done waiting", Plan{})
 		require.Contains(t, f.last.Sites[0].Reason, "ben")

@@ -33,7 +33,7 @@ func (d *Directory) CompareDigests(ctx context.Context, sites Dialer, desired []
 	ForEach(ctx, answers, func(a *answer) {
 		client, hangUp := sites.Dial(a.Site.Name)
 		defer hangUp()
-		if a.current, a.err = call(ctx, client, api.GetConfig, nil); a.err == nil {
+		if a.current, a.err = getConfig(ctx, client); a.err == nil {
 			var access api.Access
 			access, a.err = call(ctx, client, api.GetUsers, nil)
 			a.users = access.Users
@@ -63,10 +63,17 @@ func (d *Directory) CompareDigests(ctx context.Context, sites Dialer, desired []
 	return all, ctx.Err()
 }
 
+// getConfig returns the status of a site's configuration, with only the overrides that the directory can revert.
+func getConfig(ctx context.Context, client *api.Client) (api.Configuration, error) {
+	c, err := call(ctx, client, api.GetConfig, nil)
+	c.Overrides = slices.DeleteFunc(c.Overrides, func(o roles.Override) bool { return o.IsRemoval })
+	return c, err
+}
+
 func compareDigest(c api.Configuration, digest string) (_ Status, reason string) {
 	switch {
-	case len(c.Edits) > 0:
-		return StatusDiffers, Shorten(fmt.Sprintf("It has a local edit of %s.", c.Edits[len(c.Edits)-1]))
+	case len(c.Overrides) > 0:
+		return StatusDiffers, Shorten(fmt.Sprintf("It has an override of %s.", c.Overrides[len(c.Overrides)-1]))
 	case c.Source().Digest == digest:
 	case c.Revision == nil:
 		return StatusDiffers, "It has only its installation file."

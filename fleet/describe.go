@@ -34,6 +34,9 @@ func describe(current string, desired Desired, plan api.ConfigurationPlan) (d De
 			d.Notes = append(d.Notes, "effect: "+c.Key+": "+c.Text)
 		}
 	}
+	for _, o := range plan.Overwrites { // the site's text does not show them
+		d.Notes = append(d.Notes, "reverts: "+o.String())
+	}
 	for _, warning := range plan.Warnings {
 		d.Notes = append(d.Notes, "warning: "+withoutSecrets(warning, desired.root))
 	}

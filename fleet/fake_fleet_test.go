@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -43,8 +42,9 @@ type fakeSite struct {
 	isInvalid    bool
 	token        token.Token
 	text         string
-	removed      []string          // keys
-	current      api.Configuration // without its state
+	removed      []string                     // keys
+	demoted      map[string]roles.AccessLevel // by key, until the next revision
+	current      api.Configuration            // without its state
 	changedAt    time.Time
 	changes      int // after the first
 	observer     health.RingObserver
@@ -103,23 +103,31 @@ func (s *fakeSite) health(at time.Time) api.Health {
 func (s *fakeSite) users() []api.User {
 	root, _ := parseSource("site", []byte(s.text))
 	isRemoved := func(u api.User) bool { return slices.Contains(s.removed, u.ID) }
-	return slices.DeleteFunc(parseUsers(root.Get("p2p").Get("users")), isRemoved)
+	users := slices.DeleteFunc(parseUsers(root.Get("p2p").Get("users")), isRemoved)
+	for i, u := range users {
+		users[i].Role = cmp.Or(s.demoted[u.ID], u.Role)
+	}
+	return users
 }
 
 func (s *fakeSite) removeUser(_ context.Context, id string) (api.Empty, error) {
 	s.removed = append(s.removed, id)
-	s.text = regexp.MustCompile(` *- key: `+id+`\n.*\n.*\n`).ReplaceAllString(s.text, "")
 	return nil, nil
 }
 
 func (s *fakeSite) demoteUser(_ context.Context, req api.UserRequest) (api.Empty, error) {
-	s.text = regexp.MustCompile(`(- key: `+req.ID+`\n.*\n *role: ).*`).ReplaceAllString(s.text, "${1}"+string(req.Role))
+	s.demoted = map[string]roles.AccessLevel{req.ID: req.Role}
 	return nil, nil
 }
 
 func (s *fakeSite) configuration(context.Context, api.Empty) (api.Configuration, error) {
 	c := s.current
 	c.State = s.state(time.Now())
+	for _, id := range s.removed {
+		if strings.Contains(s.text, id) {
+			c.Overrides = append(slices.Clip(c.Overrides), roles.Override{Key: roles.OverrideUser, User: roles.NodeID(id), IsRemoval: true})
+		}
+	}
 	return c, nil
 }
 
@@ -137,15 +145,19 @@ func (s *fakeSite) change(ctx context.Context, req api.ConfigurationRequest) (pl
 	case s.isInvalid:
 		return plan, api.UsageError(errors.New("invalid"))
 	case req.DryRun:
-		return api.ConfigurationPlan{Repeats: req.Text == s.text, Overwrites: s.current.Edits}, nil
-	case *req.ExpectedID != s.current.ID(), len(s.current.Edits) > 0 && !req.Overwrite:
+		if req.Fleet != nil { // otherwise the overrides stay
+			plan.Overwrites = s.current.Overrides
+		}
+		plan.Repeats = req.Text == s.text && len(plan.Overwrites) == 0
+		return plan, nil
+	case *req.ExpectedID != s.current.ID(), len(s.current.Overrides) > 0 && !req.Overwrite:
 		return plan, api.ErrRefused
 	}
 	req.Fleet.Revision = s.current.Revision.Number + 1
 	if _, err := s.setFleet(ctx, *req.Fleet); err != nil {
 		return plan, err
 	}
-	s.current.Edits = nil
+	s.current.Overrides, s.demoted = nil, nil
 	isFirst := s.text == ""
 	s.text, s.current.Revision = req.Text, &roles.Revision{Number: req.Fleet.Revision}
 	if plan.ID = s.current.ID(); isFirst {

@@ -105,6 +105,6 @@ func (a *applier) withdrawAccess(ctx context.Context) {
 		if err := s.read(ctx, client); err != nil || !s.isCompared() {
 			return err
 		}
-		return s.compare(ctx, client, a.Now) // a removal edits the site's text
+		return s.compare(ctx, client, a.Now) // a removal may have ended an override
 	})
 }

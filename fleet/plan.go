@@ -245,7 +245,7 @@ func (p *Plan) statusOf(s *SitePlan) (_ Status, reason string) {
 func (p *Plan) overwrittenEdit(s *SitePlan) string {
 	switch source := s.current.Source(); {
 	case len(s.comparison.plan.Overwrites) > 0:
-		return "the edit of " + s.comparison.plan.Overwrites[0].String()
+		return "the override of " + s.comparison.plan.Overwrites[0].String()
 	case len(s.comparison.changedPaths) == 0:
 	case s.current.IsHandApplied():
 		return api.DescribeRevision(*s.current.Revision)

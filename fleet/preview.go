@@ -7,7 +7,6 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/durable"
-	"github.com/muster-edge/muster/roles"
 )
 
 // confirmedPinsFile, in [client.Config.Dir], lists the machines that a confirmed plan has named, by site. Neither Git
@@ -21,10 +20,7 @@ func (p *Plan) confirmedPinsPath() string {
 // previewTexts compares the sites' texts with their stored files; see [Desired.preview].
 func (p *Plan) previewTexts(ctx context.Context, plans []*SitePlan) {
 	for _, s := range plans {
-		editsValues := func(e roles.Edit) bool { return e.Key == pathValues }
-		if !slices.ContainsFunc(s.current.Edits, editsValues) {
-			s.source, _ = p.past.sourceOf(ctx, s.current.Source(), s.desired)
-		}
+		s.source, _ = p.past.sourceOf(ctx, s.current.Source(), s.desired)
 	}
 	p.compareTexts(ctx, plans)
 	if durable.ReadJSON(p.confirmedPinsPath(), &p.confirmedPins) != nil || p.confirmedPins == nil { // every pin is new

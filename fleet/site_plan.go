@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -91,7 +92,7 @@ type SitePlan struct {
 type comparison struct {
 	isMade       bool
 	revision     string // ID
-	edits        []roles.Edit
+	overrides    []roles.Override
 	changedPaths map[string]bool
 	// revokesKeys is set if signing keys leave the list, and none joins it.
 	revokesKeys bool
@@ -104,7 +105,7 @@ type comparison struct {
 
 // read asks the site for its state. It sends nothing of the directory.
 func (s *SitePlan) read(ctx context.Context, client *api.Client) error {
-	current, err := call(ctx, client, api.GetConfig, nil)
+	current, err := getConfig(ctx, client)
 	if err != nil {
 		return err
 	}
@@ -137,12 +138,18 @@ func (s *SitePlan) compare(ctx context.Context, client *api.Client, now bool) er
 		}
 	}
 	c := comparison{
-		isMade: true, revision: s.current.ID(), edits: s.current.Edits,
+		isMade: true, revision: s.current.ID(), overrides: s.current.Overrides,
 		changedPaths: changedPaths(Desired{root: has}.Values(), desired.Values()),
 		revokesKeys:  revokesSigningKey(has, desired.root) && !revokesSigningKey(desired.root, has),
 	}
+	maps.Copy(c.changedPaths, overriddenPaths(c.overrides, desired))
+	if hasSameUsers(s.users, desired.Users) { // withdrawAccess changes the users, but not the text
+		delete(c.changedPaths, roles.OverrideUser)
+	}
 	if s.isSelected {
-		req := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: desired.Text, Now: now, DryRun: true}
+		req := api.ConfigurationRequest{
+			Action: api.ConfigurationApply, Text: desired.Text, Now: now, Fleet: new(roles.Fleet), DryRun: true,
+		}
 		if c.plan, err = call(ctx, client, api.ChangeConfig, req); isRejection(err) {
 			c.refusal = errors.New(withoutSecrets(err.Error(), desired.root))
 		} else if err != nil {
@@ -175,6 +182,31 @@ func changedPaths(before, after map[string]string) map[string]bool {
 	return paths
 }
 
+// overriddenPaths returns the paths at which a site may differ from its files although its text does not.
+func overriddenPaths(overrides []roles.Override, desired Desired) map[string]bool {
+	paths := map[string]bool{}
+	for _, key := range []string{roles.OverrideRelease, roles.OverrideValues, roles.OverrideUser} {
+		if !slices.ContainsFunc(overrides, func(o roles.Override) bool { return o.Key == key }) {
+			continue
+		}
+		paths[key] = true
+		for path := range desired.Values() {
+			if strings.HasPrefix(path, key+".") {
+				paths[path] = true
+			}
+		}
+	}
+	return paths
+}
+
+func hasSameUsers(current, desired []api.User) bool {
+	isUnlisted := func(u api.User) bool {
+		u.AddedBy = ""
+		return !slices.Contains(desired, u)
+	}
+	return len(current) == len(desired) && !slices.ContainsFunc(current, isUnlisted)
+}
+
 func shortenAll(texts []string) (short []string) {
 	for _, text := range texts[:min(len(texts), maxNotes)] {
 		short = append(short, Shorten(text))
@@ -192,7 +224,7 @@ func (s *SitePlan) awaitsSecrets() bool {
 	return s.isAcceptable() && countCiphertext(s.desired.root) > 0
 }
 
-func (s *SitePlan) isEdited() bool { return s.current.IsHandApplied() || len(s.current.Edits) > 0 }
+func (s *SitePlan) isEdited() bool { return s.current.IsHandApplied() || len(s.current.Overrides) > 0 }
 
 func (s *SitePlan) differs() bool {
 	return s.isEdited() || s.current.Source().Digest != s.desired.Digest
@@ -200,8 +232,8 @@ func (s *SitePlan) differs() bool {
 
 // isCompared reports whether the comparison is of the revision that the site has now.
 func (s *SitePlan) isCompared() bool {
-	isNew := func(e roles.Edit) bool { return !slices.Contains(s.comparison.edits, e) }
-	return s.comparison.isMade && s.comparison.revision == s.current.ID() && !slices.ContainsFunc(s.current.Edits, isNew)
+	isNew := func(o roles.Override) bool { return !slices.Contains(s.comparison.overrides, o) }
+	return s.comparison.isMade && s.comparison.revision == s.current.ID() && !slices.ContainsFunc(s.current.Overrides, isNew)
 }
 
 // isOnTrial reports whether the site runs its change, and has yet to complete its ring's wait.

@@ -19,8 +19,8 @@ type Configuration struct {
 	// LastGood is the slot that all nodes applied successfully, or "".
 	Target   string `json:"target"`
 	LastGood string `json:"last_good,omitempty"`
-	// Edits are what commands have changed in the document since it was applied.
-	Edits []Edit `json:"edits,omitempty"`
+	// Overrides are the entries in which the site differs from its document, oldest first.
+	Overrides []Override `json:"overrides,omitempty"`
 	// Canary is the node that tries the target first, or "" for any.
 	Canary NodeID `json:"canary,omitempty"`
 }
@@ -34,26 +34,41 @@ const InitialSlot = "b"
 // DocumentSlot returns the slot of the site's document, which is its desired state.
 func (c Configuration) DocumentSlot() string { return cmp.Or(c.Target, InitialSlot) }
 
-// Edit is a change to one key of the site's document by a command, such as `muster rollout start`.
-type Edit struct {
+// The keys of the document that an [Override] can replace.
+const (
+	OverrideRelease = "upgrade.release"
+	OverrideValues  = "applications.values"
+	OverrideUser    = "p2p.users"
+)
+
+// Override marks an entry of the site's document that a command, such as `muster rollout start`, has given another
+// value. The value itself is in the [Settings] or the [User] record. It stays until the entry changes in the document.
+type Override struct {
 	Key string `json:"key"`
 	// User is the entry of p2p.users, if that is the key.
-	User   NodeID    `json:"user,omitempty"`
-	Text   string    `json:"text"` // describes the change, without secrets
+	User NodeID `json:"user,omitempty"`
+	// IsRemoval marks a user whom the document lists, but who is a [FormerUser]. No document reverts that.
+	IsRemoval bool `json:"removal,omitempty"`
+	// Text describes the value, and Advice is a sentence that says how to record it in the file. Neither has secrets.
+	Text   string    `json:"text"`
+	Advice string    `json:"advice"`
 	Author string    `json:"author"`
 	At     time.Time `json:"at"` // wall-clock time, for display only
 }
 
+// IsSameEntry reports whether two overrides replace the same entry.
+func (o Override) IsSameEntry(other Override) bool { return o.Key == other.Key && o.User == other.User }
+
 // String returns a form like "upgrade.release: v9 (anna, 2026-12-24 12:00 UTC)".
-func (e Edit) String() string {
-	return fmt.Sprintf("%s: %s (%s, %s)", e.Key, e.Text, e.Author, e.At.Format("2006-01-02 15:04 MST"))
+func (o Override) String() string {
+	return fmt.Sprintf("%s: %s (%s, %s)", o.Key, o.Text, o.Author, o.At.Format("2006-01-02 15:04 MST"))
 }
 
 // Revision is one configuration that a user applied to the site.
 type Revision struct {
 	// Number counts the site's revisions. Applying the same text again creates a new revision, which retries it.
 	Number    uint64    `json:"number"`
-	Digest    string    `json:"digest"` // SHA-256 of the text's worker part before any [Edit], in hexadecimal digits
+	Digest    string    `json:"digest"` // SHA-256 of the text's worker part, in hexadecimal digits
 	Author    string    `json:"author"`
 	CreatedAt time.Time `json:"created_at"` // wall-clock time, for display only
 	// IsLateFile marks a revision 1 that is the file of a machine that joined late, and so may not match the site.

@@ -27,7 +27,7 @@ type FakeSite struct {
 	Confirmed string                  // the configuration that passed on all machines
 	Steps     []api.ConfigurationStep // kiosk-1 advances by one with each poll after a request
 	Unapplied condition.Condition     // what the plan predicts for kiosk-1
-	Edits     []roles.Edit            // every other text reverts them
+	Overrides []roles.Override        // every text keeps them
 	Requests  []api.ConfigurationRequest
 }
 
@@ -87,8 +87,8 @@ func (s *FakeSite) changeConfig(_ context.Context, req api.ConfigurationRequest)
 			Conditions: condition.TypeRolloutProgressing.Pending("The node will apply the configuration when it is back online.").List().Explain(nil),
 		},
 	}
+	plan.Overrides = s.Overrides
 	if plan.Repeats = req.Text == s.Text; !plan.Repeats {
-		plan.Overwrites = s.Edits
 		plan.Diff = "--- current\n+++ new\n@@ -1 +1 @@\n-" + s.Text + "+" + req.Text
 	}
 	if req.DryRun {

@@ -21,7 +21,6 @@ import (
 	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/fleet"
-	"github.com/muster-edge/muster/roles"
 )
 
 // NewCommand returns `muster config`.
@@ -34,8 +33,8 @@ func NewCommand() *cobra.Command {
 apply, status and undo act on the whole site; run them on a master or with
 --site.`,
 		Example: `  muster config init --out site.yaml
-  muster --site berlin config show > current.yaml
-  muster --site berlin config apply current.yaml`,
+  muster config apply site.yaml
+  muster config status`,
 	}
 	parent.AddCommand(newInitCommand(), newApplyCommand(), newShowCommand(),
 		newValidateCommand(), newSchemaCommand(),
@@ -63,12 +62,12 @@ func newShowCommand() *cobra.Command {
 		Long: `Print this machine's effective configuration: all files merged, with the origin
 of each value and with secrets redacted.
 
-With --site or --raw, print the site's file as it was applied, so that you can
-edit and reapply it. It contains the site's secrets, except the token. Add
---node for that node's file. Workers omit the settings that only masters need. What
-the site chose for omitted keys goes to standard error.`,
+With --site or --raw, print the site's file as it was applied. It contains the
+site's secrets, except the token. Add --node for that node's file. Workers omit the
+settings that only masters need. What the site chose for omitted keys goes to
+standard error. ` + "`muster config status`" + ` shows what commands have overridden.`,
 		Example: `  muster config show
-  muster --site berlin config show > current.yaml`,
+  muster --site berlin config show`,
 	})
 	c.Flags().StringArrayVar(&files, "config", nil,
 		"read `FILE` instead of this machine's configuration, and do not fetch config_url; may be repeated")
@@ -117,6 +116,9 @@ p2p.users, cosign-key and upgrade.window take effect at once. A new upgrade.rele
 is rolled out after the rest. What can interrupt a working application waits for
 upgrade.window and for the end of a pause, unless you pass --now; the preview lists
 it. Applying the same file again retries it after a failure.
+
+A release or a user that a command has set stays until that entry changes in FILE.
+Without upgrade.release, the site keeps its release.
 
 Each node keeps its token and its own settings, such as hostname, role and disk.
 Workers do not receive the settings that only masters need. A file with the
@@ -168,7 +170,6 @@ func configChangeCommand(
 	output := cmdutil.AddOutputFlag(cmdutil.AllowFlags(c, cmdutil.SiteFlag, cmdutil.RunDirFlag))
 	confirm := cmdutil.AddConfirmFlags(c)
 	now := c.Flags().Bool("now", false, cmdutil.NowUsage)
-	overwrite := c.Flags().Bool("overwrite", false, "revert what commands such as rollout start and user add have changed")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		req, err := buildRequest(c, args)
 		if err != nil {
@@ -189,16 +190,13 @@ func configChangeCommand(
 			return cmdutil.Print(c, *output, plan, api.WriteConfigurationPlan)
 		}
 		if req.Action == api.ConfigurationApply && plan.IsNoOp(current.State, req.Now) {
-			for _, warning := range plan.Warnings {
-				fmt.Fprintln(c.ErrOrStderr(), "warning:", warning)
+			for _, note := range plan.Notes() {
+				fmt.Fprintln(c.ErrOrStderr(), note)
 			}
 			return reportUnchanged(c, current, *output)
 		}
 		if err := api.WriteConfigurationPlan(c.ErrOrStderr(), plan); err != nil {
 			return err
-		}
-		if len(plan.Overwrites) > 0 && !*overwrite {
-			return overwriteError(c, plan.Overwrites[0])
 		}
 		if proceed, err := confirm.Ask(c); !proceed {
 			return err
@@ -207,7 +205,6 @@ func configChangeCommand(
 			return err
 		}
 		req.DryRun = false
-		req.Overwrite = *overwrite
 		req.ExpectedID = new(current.ID())
 		if plan, err = cmdutil.Call(c, api.ChangeConfig, req); err != nil {
 			return err
@@ -215,13 +212,6 @@ func configChangeCommand(
 		return cmp.Or(watchConfig(c, plan.ID, *output), plan.CheckEffect())
 	}
 	return c
-}
-
-// overwriteError refuses to revert an edit. It suggests a new file, because the site's document lacks the token.
-func overwriteError(c *cobra.Command, edit roles.Edit) error {
-	return cmdutil.RefusedError(fmt.Errorf("this would revert the edit of %s. Get the current configuration with "+
-		"`%s config show --raw > current.yaml` and make your change there, or pass --overwrite", edit,
-		cmdutil.CommandPrefix(c)))
 }
 
 // recordTargetRelays keeps the site that --site selects reachable if text moves it to other relays.

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -157,25 +156,19 @@ func TestConfigInit_WritesValidConfigWithNewToken(t *testing.T) {
 	require.Equal(t, written, after)
 }
 
-func TestConfigApply_RevertsEditOnlyWithOverwrite(t *testing.T) {
+func TestConfigApply_ShowsHowToRecordOverrides(t *testing.T) {
+	const advice = "To record that, set `upgrade.release: registry.example/os:v2`."
 	site := &clitest.FakeSite{
-		Text:  "#cloud-config\nupgrade.release: registry.example/os:v2\n",
-		Edits: []roles.Edit{{Key: "upgrade.release", Text: "v2", Author: "anna"}},
-		Steps: []api.ConfigurationStep{api.ConfigurationApplied},
+		Text:      "#cloud-config\n",
+		Overrides: []roles.Override{{Key: roles.OverrideRelease, Text: "v2", Advice: advice, Author: "anna"}},
+		Steps:     []api.ConfigurationStep{api.ConfigurationApplied},
 	}
-	flags := clitest.ServeFakeSite(t, site)
-	run := func(command string) clitest.Result {
-		return clitest.Run(t, "#cloud-config\np2p.dns: true\n", append(strings.Fields(command), flags...)...)
+	apply := append(clitest.ServeFakeSite(t, site), "config", "apply", "--yes", "-")
+	for range 2 { // the second time, the file is unchanged
+		r := clitest.Run(t, otherConfig, apply...)
+		require.Equal(t, api.ExitOK, r.Code, r.Stderr)
+		require.Contains(t, r.Stderr, "upgrade.release: v2 (anna")
+		require.Contains(t, r.Stderr, advice)
+		require.Len(t, site.Requests, 1)
 	}
-	require.Equal(t, api.ExitRefused, run("config undo --yes").Code)
-	refused := run("config apply - --yes")
-	require.Equal(t, api.ExitRefused, refused.Code, refused.Stderr)
-	require.Empty(t, site.Requests)
-
-	remedy := regexp.MustCompile("`muster (.*) > current.yaml`").FindStringSubmatch(refused.Stderr)
-	require.NotNil(t, remedy, refused.Stderr)
-	require.Equal(t, site.Text, run(remedy[1]).Stdout)
-
-	require.Equal(t, api.ExitOK, run("config apply - --yes --overwrite").Code)
-	require.True(t, site.Requests[0].Overwrite)
 }

@@ -24,8 +24,9 @@ func newStartCommand() *cobra.Command {
 	c := cmdutil.AllowRemote(&cobra.Command{
 		Use: "start FILE|IMAGE|BUNDLE", Args: cobra.ExactArgs(1),
 		Short: "Start rolling out an OS image or a bundle",
-		Long: `Set upgrade.release in the site's configuration to an OS image or a bundle, and
-start its rollout. The other keys of upgrade set its window, pace and soak time.
+		Long: `Make an OS image or a bundle the site's release, and start its rollout. This
+overrides upgrade.release until you change that line in the site's file. The other
+keys of upgrade set the rollout's window, pace and soak time.
 
 ` + cmdutil.ReferenceForms + `
 
@@ -74,7 +75,7 @@ a minor version or a required release of etcd.`,
 		if err != nil {
 			return err
 		}
-		for _, line := range slices.Concat(resp.Edits, resp.Interruptions.Describe()) {
+		for _, line := range slices.Concat(resp.Changes, resp.Interruptions.Describe()) {
 			fmt.Fprintln(c.ErrOrStderr(), line)
 		}
 		switch {

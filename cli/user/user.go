@@ -22,7 +22,7 @@ func NewCommand() *cobra.Command {
 		Use:   "user",
 		Short: "Manage remote users and their roles",
 		Long: `A user accesses the site remotely, with a key and a role (RBAC). add and remove
-edit p2p.users in the site's configuration, and take effect at once.
+take effect at once, and override that user's entry of p2p.users in the site's file.
 
   viewer    reads everything except secrets
   operator  also reboots and replaces nodes, edits DNS records and pauses rollouts
@@ -138,8 +138,7 @@ func printRemainingAccess(c *cobra.Command, access api.Access) error {
 	fmt.Fprintf(w, `
 To close those that the user had:
   another key   %[1]s user remove ID
-  a login       %[1]s config show --raw > current.yaml, delete it there, and
-                %[1]s config apply current.yaml
+  a login       Delete it from the site's file, and run %[1]s config apply FILE
   the token     %[1]s token rotate
   a kubeconfig  One that uses the removed key has stopped working. One that root exported
                 on a master cannot be revoked; only reinstalling the site replaces its CA.

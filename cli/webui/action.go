@@ -30,7 +30,6 @@ var actions = map[string]action{
 	"undo":        {previewUndoRollout, changeRollout(api.RolloutUndo), "image"},
 	"pause":       {nil, changeRollout(api.RolloutPause), "image"},
 	"resume":      {nil, changeRollout(api.RolloutResume), "image"},
-	"configure":   {previewApplyConfig, applyConfig, "configuration"},
 	"revert":      {previewUndoConfig, undoConfig, "configuration"},
 	"rotate":      {previewRotateToken, rotateToken, "token"},
 	"remove-user": {previewRemoveUser, removeUser, "access"},
@@ -54,9 +53,8 @@ type preview struct {
 	Volumes []string
 	// Diff is a unified diff of the change. ExpectedID identifies the revision that it replaces.
 	Diff, ExpectedID string
-	// ConfirmLabel and CancelLabel are the button labels; an empty label omits the button. BackURL leaves the preview,
-	// and EditURL returns to the editor.
-	ConfirmLabel, CancelLabel, BackURL, EditURL string
+	// ConfirmLabel and CancelLabel are the button labels; an empty label omits the button. BackURL leaves the preview.
+	ConfirmLabel, CancelLabel, BackURL string
 }
 
 // parseRequest parses the form, and also returns the path of the page to return to.
@@ -92,7 +90,7 @@ func (s *Server) handlePreview(w http.ResponseWriter, r *http.Request) {
 		p, err = act.preview(ctx, s, a)
 	}
 	if err != nil {
-		p = preview{Title: "Action not available", EditURL: p.EditURL}
+		p = preview{Title: "Action not available"}
 		v.Notice = notice{err.Error(), true}
 	}
 	p.BackURL = back

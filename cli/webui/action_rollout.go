@@ -128,7 +128,7 @@ func changeRollout(do string) func(context.Context, *Server, actionRequest) (str
 		return map[string]string{
 			api.RolloutPause:  "rollout paused. A reboot that is already in progress is not interrupted",
 			api.RolloutResume: "rollout resumed",
-			api.RolloutUndo:   strings.Join(append([]string{"rolling back the nodes that run " + now.Target.Version}, now.Edits...), ". "),
+			api.RolloutUndo:   strings.Join(append([]string{"rolling back the nodes that run " + now.Target.Version}, now.Changes...), ". "),
 		}[do], nil
 	}
 }

@@ -37,7 +37,7 @@ func TestUIActions_AreSentToResponsibleNode(t *testing.T) {
 		{"undo", "image", `kiosk-3 /v1/rollout {"action":"undo"}`, "Rolling back the nodes that run v8"},
 		{"start?digest=sha256:9be2", "image", `kiosk-3 /v1/rollout {"action":"start","target":{"digest":"sha256:9be2"`, "rollout of v7"},
 		{
-			"revert?expected=3-51d0", "configuration", `kiosk-3 /v1/configuration {"action":"undo","overwrite":true,"expected_id":"3-51d0"}`,
+			"revert?expected=3-51d0", "configuration", `kiosk-3 /v1/configuration {"action":"undo","expected_id":"3-51d0"}`,
 			"Configuration rollout started",
 		},
 		{"rotate", "token", `kiosk-3 /v1/token `, uitest.Token},

@@ -27,7 +27,7 @@ var templates = sync.OnceValue(func() map[string]*template.Template {
 	layout := template.Must(template.ParseFS(assets, "page/layout.html"))
 	all := map[string]*template.Template{"fleet": template.Must(template.ParseFS(assets, "page/fleet.html"))}
 	for _, name := range []string{
-		"overview", "nodes", "node", "image", "configuration", "editor", "access", "token", "preview",
+		"overview", "nodes", "node", "image", "configuration", "text", "access", "token", "preview",
 	} {
 		all[name] = template.Must(template.Must(layout.Clone()).ParseFS(assets, "page/"+name+".html"))
 	}
@@ -47,8 +47,7 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("GET /nodes/{node}", s.handleMachine)
 	mux.HandleFunc("GET /image", s.pageHandler("image", "Rollout"))
 	mux.HandleFunc("GET /configuration", s.pageHandler("configuration", "Configuration"))
-	mux.HandleFunc("GET /configuration/text", s.handleEditor)
-	mux.HandleFunc("POST /configuration/text", s.handleSaveDraft)
+	mux.HandleFunc("GET /configuration/text", s.handleConfigText)
 	mux.HandleFunc("GET /access", s.handleAccess)
 	mux.HandleFunc("GET /token", s.handleToken)
 	mux.HandleFunc("GET /do/{action}", s.handlePreview)

@@ -61,7 +61,6 @@ type Server struct {
 	mu          sync.Mutex
 	details     map[string]*cachedQuery[nodeDetails] // by node ID
 	notices     []notice
-	drafts      []draft
 	fetchNotice notice // status or error of a master's image fetch
 }
 

@@ -71,7 +71,7 @@ func (s *pairShop) file(release, name, key string) []byte {
 // change applies that file, and returns the output as one line.
 func (s *pairShop) change(exit int, release, name, key string) string {
 	s.t.Helper()
-	out, err := s.applyConfig("n1", s.file(release, name, key), "--overwrite")
+	out, err := s.applyConfig("n1", s.file(release, name, key))
 	s.t.Log(out)
 	require.Equal(s.t, exit != 0, err != nil, "%v", err)
 	return strings.Join(strings.Fields(out), " ")
@@ -152,7 +152,7 @@ func TestLongApplication_IsTriedWithItsValues(t *testing.T) {
 	var applying sync.WaitGroup
 	t.Cleanup(applying.Wait)
 	file := s.file(v4, "v4", "live-4")
-	applying.Go(func() { _, _ = s.applyConfig("n1", file, "--overwrite") }) // the power cut ends it
+	applying.Go(func() { _, _ = s.applyConfig("n1", file) }) // the power cut ends it
 	s.waitOutput(readyTimeout, "begun", "n1", "cat", filepath.Join(s.dir, "log"))
 	require.NoError(t, s.Kill(t.Context(), "n1"))
 	s.touch("powered")

@@ -171,7 +171,7 @@ func TestLongApplication_RollsBackWithoutAnOperator(t *testing.T) {
 	before := processes()
 	applyValues := func(web map[string]string) (string, error) {
 		config.Extra["applications"] = map[string]any{"values": map[string]any{"web": web}}
-		out, err := s.applyConfig(s.master, config.yaml(t), "--overwrite") // the file names no release
+		out, err := s.applyConfig(s.master, config.yaml(t))
 		t.Log(out)
 		return out, err
 	}

@@ -91,6 +91,7 @@ func startGuideSite(t *testing.T) *guideSite {
 	g.run(adminLaptop, "mkdir", "/media/usb")
 	g.enrol(adminLaptop, "ben", "admin")
 	g.enrol(annaLaptop, "anna", "operator")
+	g.run(adminLaptop, "sh", "-c", "cd; muster --site berlin config show >site.yaml") // the owner's file
 	return g
 }
 

@@ -194,9 +194,10 @@ func TestLongRollout_FollowsAdminCommands(t *testing.T) {
 	runRollout("resume", s.rows()[workers[1]].Hostname)
 	s.waitVersion(master, "v3")
 
-	out, err := s.applyConfig(master, []byte(s.editedConfig(master, map[string]any{"upgrade.release": nil})), "--overwrite")
+	// A file without a release keeps the site's.
+	out, err := s.applyConfig(master, []byte(s.editedConfig(master, map[string]any{"upgrade.release": nil})))
 	require.NoError(t, err, out)
-	s.waitTarget(master, "")
+	s.waitTarget(master, "v3")
 	s.waitVersion(master, "v3")
 	runRollout("history")
 	stop()

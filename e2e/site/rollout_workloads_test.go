@@ -282,6 +282,7 @@ func TestLongWorkloads_OneNodeRollsBackImageAndConfig(t *testing.T) {
 	s.deploy(db)
 	s.requireImageStopped(db, "v1")
 	s.requireFailedRequestsStopImage("v1")
+	s.run(s.master, "muster", "rollout", "undo") // the file below keeps the release, which has failed
 
 	// A new boot stage needs a reboot. The lab does not run it, so the pod looks for the defect in the cloud-config.
 	bad := s.config
@@ -289,7 +290,7 @@ func TestLongWorkloads_OneNodeRollsBackImageAndConfig(t *testing.T) {
 		map[string]any{"commands": []string{"echo " + db.defect()}},
 	}}}
 	finish := s.watchClient(db)
-	out, err := s.applyConfig(s.master, bad.yaml(t), "--overwrite") // the file names no release
+	out, err := s.applyConfig(s.master, bad.yaml(t))
 	require.Error(t, err, "the reboot ends the command: %s", out)
 	s.waitOnEveryNode("grep -q " + db.defect() + " /oem/*.yaml")
 	s.requireConfigHalted(db)

@@ -35,7 +35,7 @@ var pages = []struct{ name, path string }{
 	{"image", "/image"},
 	{"configuration", "/configuration"},
 	{"text", "/configuration/text"},
-	{"difference", "/do/configure?draft=0"},
+	{"difference", "/do/revert"},
 	{"access", "/access"},
 	{"proposal", "/do/remove?node=kiosk-2"},
 }
@@ -60,7 +60,6 @@ func TestBrowser_EveryPageIsAccessible(t *testing.T) {
 			tab := chromium.tab(t)
 			link, _ := serve(t, of())
 			home := tab.login(link)
-			tab.editConfiguration(home, "# a draft")
 			for _, window := range viewports {
 				if !window.checked && screenshotDir == "" {
 					continue
@@ -155,26 +154,18 @@ func TestBrowser_WorksWithoutJavaScript(t *testing.T) {
 	require.Len(t, site.Requests(), 2)
 }
 
-func TestBrowser_AppliesEditedConfiguration(t *testing.T) {
+func TestBrowser_RollsBackConfiguration(t *testing.T) {
 	t.Parallel()
 	tab := startBrowser(t).tab(t)
 	site := uitest.Healthy()
 	link, _ := serve(t, site)
-	tab.editConfiguration(tab.login(link), "# another line\n")
+	tab.do(chromedp.Navigate(tab.login(link) + "/do/revert"))
 	tab.waitForText("max-pods=200")
 	require.Empty(t, site.Requests())
 	tab.click("button.first")
 	tab.waitForText("Configuration rollout started")
 	require.Len(t, site.Requests(), 1)
-	require.Contains(t, site.Requests()[0], `max-pods=110\n# another line\n"`)
-}
-
-// editConfiguration appends to the site's configuration and opens the preview.
-func (p *tab) editConfiguration(home, more string) {
-	p.t.Helper()
-	p.do(chromedp.Navigate(home + "/configuration/text"))
-	evaluate[int](p, fmt.Sprintf("document.getElementById('text').value += %q; 0", more))
-	p.click("form.write button.first")
+	require.Contains(t, site.Requests()[0], `"action":"undo"`)
 }
 
 // serve serves the UI for a site until the test finishes or stop is called.

@@ -180,13 +180,7 @@ func (s *Site) changeMember(_ context.Context, req api.ChangeRequest) (api.Chang
 
 // changeConfig returns a plan in which the last line of the configuration changes.
 func (s *Site) changeConfig(_ context.Context, req api.ConfigurationRequest) (plan api.ConfigurationPlan, err error) {
-	if strings.Contains(req.Text, "wrong") {
-		return plan, api.UsageError(errors.New("the configuration:3:1: wrong: this key is not known"))
-	}
 	plan.Machines = slices.Clone(s.Config.Machines)
-	if plan.Repeats = req.Text == s.ConfigText; plan.Repeats {
-		return plan, nil
-	}
 	plan.Diff = `--- current
 +++ new
 @@ -11,4 +11,4 @@

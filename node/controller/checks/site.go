@@ -156,9 +156,9 @@ func (c *revisionCheck) decide(in rollout.Input, configuration api.Configuration
 	isApplying := configuration.State == api.ConfigurationProgressing || configuration.State == api.ConfigurationDeferred
 	if isApplying && configuration.Revision != nil {
 		pendingSince = configuration.Revision.CreatedAt
-		for _, edit := range configuration.Edits {
-			if edit.User == "" {
-				pendingSince = edit.At
+		for _, o := range configuration.Overrides {
+			if o.User == "" && o.At.After(pendingSince) {
+				pendingSince = o.At
 			}
 		}
 	}

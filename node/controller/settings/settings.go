@@ -11,6 +11,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
@@ -27,6 +28,10 @@ import (
 type Plan struct {
 	Settings roles.Settings
 	Users    Users
+	// Overrides are those that the site has afterwards. A new one lacks its author and time.
+	Overrides []roles.Override
+	// KeepsTarget means that the new Settings.Release is the rollout's current target, which need not start again.
+	KeepsTarget bool
 	// Policy holds the changed fields, for [member.PolicyTxn].
 	Policy map[string]any
 	// Changes describe the differences from the ledger, without secrets.
@@ -38,14 +43,19 @@ type Plan struct {
 	HasOnlyRevokedKeys bool
 
 	site          *site.Snapshot
-	before, after *config.Config
+	file          FileChange
+	before, after *config.Config // before is empty if it owns no setting
 }
 
-// NewPlan compares the configuration after with the ledger. before is the configuration that it replaces. A key that
-// neither sets keeps its value, which the founders may have taken from another file.
-// An error means that after is invalid for this site.
-func NewPlan(s *site.Snapshot, before, after *config.Config) (*Plan, error) {
-	p := &Plan{Settings: s.Settings, Policy: map[string]any{}, site: s, before: before, after: after}
+// NewPlan compares the new file with the ledger. A key that neither file sets keeps its value, which the founders may
+// have taken from another file. isLate marks an old file that may never have been the site's, so its keys do not count.
+// An error means that the new file is invalid for this site.
+func NewPlan(s *site.Snapshot, file FileChange, isLate bool) (*Plan, error) {
+	p := &Plan{Settings: s.Settings, Policy: map[string]any{}, site: s, file: file, before: file.Before, after: file.After}
+	if isLate {
+		p.before = new(config.Config)
+	}
+	p.Overrides = file.Remaining(s.Configuration.Overrides, s.Settings.Release)
 	p.Settings.ReleaseFailure = condition.Condition{} // the new revision tries again
 	p.Settings.PendingPolicy = nil
 	p.planUsers()
@@ -62,7 +72,7 @@ func (p *Plan) Txn(secrets *member.Secrets) (txn decisions.Txn, err error) {
 			return txn, err
 		}
 	}
-	if p.owns("applications.values") {
+	if p.owns(roles.OverrideValues) && !hasOverride(p.Overrides, roles.OverrideValues) {
 		p.Settings.Values, txn, err = secrets.PlanValues(p.site, txn, p.Settings.Release, p.after.Applications.Values)
 		if err != nil {
 			return txn, err
@@ -116,11 +126,16 @@ func (p *Plan) HasNewChanges() bool {
 	return slices.ContainsFunc(p.Changes, func(c api.ConfigurationChange) bool { return !p.isPending(c.Key) })
 }
 
-// owns reports whether the old or the new configuration sets one of the keys.
+// owns reports whether the old or the new configuration, or a command, sets one of the keys.
 func (p *Plan) owns(keys ...string) bool {
 	return slices.ContainsFunc(keys, func(key string) bool {
-		return !p.before.Origin(key).IsDefault() || !p.after.Origin(key).IsDefault() || p.isPending(key)
+		isInFile := !p.before.Origin(key).IsDefault() || !p.after.Origin(key).IsDefault()
+		return isInFile || p.isPending(key) || hasOverride(p.site.Configuration.Overrides, key)
 	})
+}
+
+func hasOverride(all []roles.Override, key string) bool {
+	return slices.ContainsFunc(all, func(o roles.Override) bool { return o.Key == key })
 }
 
 // changes records the new value of a key if it differs, and reports whether it does.
@@ -223,7 +238,23 @@ func (p *Plan) planUpgrade() error {
 	if p.owns("upgrade.on_failure") && p.changes("upgrade.on_failure", action[s.Strategy.UndoOnFailure], action[undoes]) {
 		s.Strategy.UndoOnFailure = undoes
 	}
-	if p.owns("upgrade.release", "upgrade.follow") {
+	p.planRelease()
+	if s.Follow != "" && s.Follow != config.FollowSiteResource && len(s.TrustedKeys()) == 0 {
+		return errors.New("upgrade.follow: requires cosign-key, because automatic upgrades must be signed")
+	}
+	return nil
+}
+
+func (p *Plan) planRelease() {
+	s := &p.Settings
+	next := p.after.Upgrade
+	switch {
+	case !p.owns("upgrade.release", "upgrade.follow"):
+	case p.file.omitsRelease() && s.Release != "":
+		p.keepRelease()
+	case s.Release == next.Release && hasOverride(p.Overrides, roles.OverrideRelease): // the file has caught up
+		p.Overrides = slices.DeleteFunc(p.Overrides, ReleaseOverride("", "").IsSameEntry)
+	case !hasOverride(p.Overrides, roles.OverrideRelease):
 		isNew := p.changes("upgrade.release", s.Release, next.Release)
 		// A new site that begins to follow a source keeps the bundle of its installation media.
 		keepsMedia := next.Follow != "" && p.site.RolloutState.Application.Good.IsZero()
@@ -233,10 +264,24 @@ func (p *Plan) planUpgrade() error {
 		}
 		s.Follow = next.Follow
 	}
-	if s.Follow != "" && s.Follow != config.FollowSiteResource && len(s.TrustedKeys()) == 0 {
-		return errors.New("upgrade.follow: requires cosign-key, because automatic upgrades must be signed")
+}
+
+// keepRelease keeps the release that the site has last started, for a file without one. A release that has not started,
+// such as a mistyped one, goes with its line.
+func (p *Plan) keepRelease() {
+	if hasOverride(p.Overrides, roles.OverrideRelease) {
+		return
 	}
-	return nil
+	now := p.site.Rollout(time.Now())
+	image, _ := now.RemainingRelease()
+	if now.IsReleaseDue() {
+		p.changes("upgrade.release", now.Release, cmp.Or(image.Version, image.Digest))
+		p.Settings.SetRelease(Reference(image))
+		p.KeepsTarget = true
+	}
+	if p.Settings.Release != "" {
+		p.Overrides = append(p.Overrides, ReleaseOverride(p.Settings.Release, image.Version))
+	}
 }
 
 func (p *Plan) planNodes() {
@@ -253,12 +298,20 @@ func (p *Plan) planUsers() {
 	listed := p.after.P2P.Users
 	if listed == nil {
 		p.Users = current
-		if p.owns("p2p.users") && len(current) > 0 {
+		if !p.before.Origin("p2p.users").IsDefault() && len(current) > 0 {
 			p.warnf("p2p.users is omitted, so its users keep their access. To remove them, set `users: []`")
 		}
 		return
 	}
-	p.Users, p.Warnings = listedUsers(p.site.View, listed)
+	isOverridden := func(u config.RemoteUser) bool {
+		return slices.ContainsFunc(p.Overrides, func(o roles.Override) bool { return o.User == roles.NodeID(u.Key) })
+	}
+	p.Users, p.Warnings = listedUsers(p.site.View, slices.DeleteFunc(slices.Clone(listed), isOverridden))
+	for _, o := range p.Overrides {
+		if user, exists := current[o.User]; exists {
+			p.Users[o.User] = user
+		}
+	}
 	for _, u := range current.List() {
 		if _, stays := p.Users[roles.NodeID(u.Key)]; !stays {
 			p.describe("p2p.users", u.Name+" removed; no undo restores that key")

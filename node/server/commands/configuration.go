@@ -44,7 +44,7 @@ func (c *Commands) Configuration(context.Context, api.Empty) (api.Configuration,
 func configurationOf(s *site.Snapshot) api.Configuration {
 	c, now := s.Configuration, s.Rollout(time.Now())
 	wanted := c.TargetRevision()
-	resp := api.Configuration{State: api.ConfigurationNone, Machines: []api.ConfigurationMachine{}, Edits: c.Edits}
+	resp := api.Configuration{State: api.ConfigurationNone, Machines: []api.ConfigurationMachine{}, Overrides: c.Overrides}
 	if wanted.Number > 0 {
 		resp.State, resp.Revision = api.ConfigurationDone, &wanted
 		if before := c.Slots[c.OtherSlot()]; before.Number > 0 {
@@ -188,10 +188,11 @@ func (c *Commands) configureSite(ctx context.Context, s *site.Snapshot, req api.
 	if err != nil {
 		return api.ConfigurationPlan{}, err
 	}
-	siteWide, err := c.planSettings(ctx, s, given, req.Now, &result)
+	siteWide, err := c.planSettings(ctx, s, given, req, &result)
 	if err != nil {
 		return api.ConfigurationPlan{}, err
 	}
+	next.Overrides = siteWide.Overrides
 	if req.Action == api.ConfigurationApply && siteWide.HasOnlyRevokedKeys {
 		return api.ConfigurationPlan{}, fmt.Errorf("%w: cosign-key lists only keys that the site has revoked. "+
 			"List its current key, or a new one", api.ErrRefused)
@@ -208,8 +209,8 @@ func (c *Commands) configureSite(ctx context.Context, s *site.Snapshot, req api.
 	switch {
 	case req.DryRun:
 		return result, nil
-	case len(result.Overwrites) > 0 && !req.Overwrite:
-		return result, fmt.Errorf("%w: this would overwrite the edit of %s. Review the diff again", api.ErrRefused, result.Overwrites[0])
+	case req.Fleet != nil && len(result.Overwrites) > 0 && !req.Overwrite:
+		return result, fmt.Errorf("%w: this would revert the override of %s. Review the diff again", api.ErrRefused, result.Overwrites[0])
 	case result.Repeats && req.Action == api.ConfigurationApply && state != api.ConfigurationHalted: // only --now is new
 		result.ID = s.Configuration.TargetRevision().ID()
 		return result, c.commitWithoutRevision(ctx, s, siteWide.txn, req.Fleet)
@@ -221,7 +222,7 @@ func (c *Commands) configureSite(ctx context.Context, s *site.Snapshot, req api.
 	reason := "requested by " + next.TargetRevision().Author
 	c.Event("configuration", fmt.Sprintf("rolling out configuration revision %d", next.TargetRevision().Number), reason)
 	for _, change := range siteWide.Changes {
-		if change.Key == keyUsers {
+		if change.Key == roles.OverrideUser {
 			c.Event("user", change.Text, reason)
 		}
 	}
@@ -304,9 +305,9 @@ func (c *Commands) planConfiguration(
 	if err != nil {
 		return result, err
 	}
-	// A promoted master's own file lacks the masters' settings until the next revision, and no file has the edits.
+	// A promoted master's own file lacks the masters' settings until the next revision.
 	current := c.ConfigReader.Applied()
-	if current.K3s.FromSite || current.Applications.ValuesOmitted || len(s.Configuration.Edits) > 0 {
+	if current.K3s.FromSite || current.Applications.ValuesOmitted {
 		// A text that does not load must not prevent its replacement.
 		if full, err := c.ConfigReader.LoadWith(ctx, trial.Document{Text: []byte(before)}); err == nil {
 			current = full

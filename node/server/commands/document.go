@@ -18,25 +18,24 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// The keys that commands edit.
-const (
-	keyUsers   = "p2p.users"
-	keyRelease = "upgrade.release"
-	keyValues  = "applications.values"
-)
-
-// documentEdit sets one key of the site's document, or removes it if value is nil. One without a Text needs no record,
-// because no file can reverse it.
-type documentEdit struct {
-	roles.Edit
-	value any
+// document returns the keys of the site's document. Its text was valid for an earlier version or a single machine, so
+// errors in it are ignored. The result is empty, and not nil, if the text cannot be read.
+func (c *Commands) document(s *site.Snapshot) (text string, parsed *config.Config, err error) {
+	text, err = c.documentText(s)
+	parsed, _, _ = config.ParseNode("the site's configuration", []byte(text))
+	return text, cmp.Or(parsed, new(config.Config)), err
 }
 
-// editDocument extends txn to edit the site's document. The keys must take effect through the ledger, and txn must see to
-// that. The revision then keeps its ID, so no node tries it again, and what it waits for or has failed at stays as it is.
-func (c *Commands) editDocument(
-	ctx context.Context, s *site.Snapshot, txn decisions.Txn, edits ...documentEdit,
-) (decisions.Txn, error) {
+// override is an entry of the site's document that a command sets.
+type override struct {
+	roles.Override
+	// isInFile reports whether a document has the same value, so that there is nothing to override.
+	isInFile func(*config.Config) bool
+}
+
+// withOverrides extends txn to record entries beside the site's document. txn must set their values. The revision
+// stays as it is, so no node tries it again.
+func (c *Commands) withOverrides(ctx context.Context, s *site.Snapshot, txn decisions.Txn, all ...override) (decisions.Txn, error) {
 	if s.View.IndexOf(roles.KeySettings) == 0 {
 		return txn, errors.New("the site is still being created; try again shortly")
 	}
@@ -44,40 +43,40 @@ func (c *Commands) editDocument(
 	if err != nil {
 		return txn, err
 	}
-	current, err := c.documentText(s)
-	if !exists {
-		// A node whose token comes from the kernel command line has no file.
-		record.Value.Slots, err = initialSlots(s, current)
-		current = cmp.Or(current, emptyDocument)
-	}
-	if err != nil {
-		return txn, err
-	}
-	text := []byte(current)
-	for _, e := range edits {
-		if text, err = config.SetKey(text, e.Key, e.value); err != nil {
-			return txn, fmt.Errorf("edit %s: %w", e.Key, err)
+	// A node whose token comes from the kernel command line has no file, and a new master may not have the text yet.
+	text, file, _ := c.document(s)
+	if !exists { // the next file must be compared with this one, whichever master gets it
+		if record.Value.Slots, err = initialSlots(s, text); err != nil {
+			return txn, err
 		}
-		isReplaced := func(old roles.Edit) bool { return old.Key == e.Key && old.User == e.User }
-		record.Value.Edits = slices.DeleteFunc(slices.Clone(record.Value.Edits), isReplaced)
-		if e.Text != "" {
-			e.Author = authorOf(ctx)
-			e.At = time.Now().UTC().Truncate(time.Second)
-			record.Value.Edits = append(record.Value.Edits, e.Edit)
-		}
-	}
-	if isLost := exists && config.IsWorkerPart(text); !isLost { // a master that can read the full text may yet return
-		txn, err = member.AddConfiguration(s.View, txn, record.Value.DocumentSlot(), trial.Document{Text: text})
-		if err != nil {
+		initial := trial.Document{Text: []byte(cmp.Or(text, emptyDocument))}
+		if txn, err = member.AddConfiguration(s.View, txn, roles.InitialSlot, initial); err != nil {
 			return txn, err
 		}
 	}
+	for _, o := range all {
+		record.Value.Overrides = slices.DeleteFunc(slices.Clone(record.Value.Overrides), o.IsSameEntry)
+		if !o.isInFile(file) {
+			record.Value.Overrides = append(record.Value.Overrides, o.Override)
+		}
+	}
+	signOverrides(ctx, record.Value.Overrides)
 	return withRecord(txn, roles.KeyConfiguration, record)
+}
+
+// signOverrides gives the new overrides their author and time.
+func signOverrides(ctx context.Context, all []roles.Override) {
+	for i := range all {
+		if o := &all[i]; o.Author == "" {
+			o.Author = authorOf(ctx)
+			o.At = time.Now().UTC().Truncate(time.Second)
+		}
+	}
 }
 
 const emptyDocument = "#cloud-config\np2p:\n"
 
-// documentText returns the text that was last applied or edited, even if it has halted, or else this node's file.
+// documentText returns the text that was last applied, even if it has halted, or else this node's file.
 func (c *Commands) documentText(s *site.Snapshot) (string, error) {
 	if len(s.Configuration.Slots) == 0 {
 		_, here, err := c.ConfigReader.SiteConfig()

@@ -1,11 +1,13 @@
 package commands
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -26,21 +28,97 @@ var (
 	undo    = api.RolloutRequest{Action: api.RolloutUndo}
 )
 
-func TestRolloutStart_EditsDocumentThatOldFileDoesNotOverwriteUnasked(t *testing.T) {
+// runningValues returns the site's value for the till.
+func (s *shop) runningValues() string {
+	now := s.Snapshot()
+	values, err := s.Secrets.Values(now.View, now.Settings.Values)
+	require.NoError(s.t, err)
+	return strings.TrimSpace(values["till"].Reveal())
+}
+
+func (s *shop) preview(text string, fleet *roles.Fleet) api.ConfigurationPlan {
+	s.t.Helper()
+	plan, err := s.ChangeConfiguration(s.t.Context(), api.ConfigurationRequest{
+		Action: api.ConfigurationApply, Text: shopText + text, Fleet: fleet, DryRun: true,
+	})
+	require.NoError(s.t, err)
+	return plan
+}
+
+func TestRolloutStart_OverridesReleaseUntilItsLineChanges(t *testing.T) {
 	inOpenShop(t, func(s *shop) {
 		require.NoError(s.t, s.as(roles.LevelAdmin, startV2))
-		require.Contains(s.t, s.document(), "release: oci:shop@sha256:v2")
-		require.Contains(s.t, s.document(), "# The shop closes")
+		require.Equal(s.t, shopText+till("v1", "old"), s.document())
 		s.awaitWindow()
 		s.requireStarted("os2", "v2 with old")
 
-		old := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: shopText + till("v1", "old")}
-		_, err := s.ChangeConfiguration(s.t.Context(), old)
-		require.ErrorIs(s.t, err, api.ErrRefused)
-		require.ErrorContains(s.t, err, "upgrade.release: v2 (anna")
-		s.apply(false, till("v2", "old")) // the file catches up
+		plan := s.preview(till("v1", "old"), nil)
+		require.True(s.t, plan.Repeats)
+		require.Contains(s.t, plan.Notes()[0], "upgrade.release: v2 (anna")
+		s.apply(true, till("v1", "new"))
+		s.requireStarted("v2 with new")
+
+		overrides := s.requireState(api.ConfigurationDone).Overrides
+		line := strings.Split(overrides[0].Advice, "`")[1]
+		require.Empty(s.t, s.apply(true, line+"\napplications.values: {till: {key: new}}\n"))
+		s.requireStarted()
+		require.Empty(s.t, s.requireState(api.ConfigurationDone).Overrides)
+	})
+}
+
+func TestChangeConfiguration_DeletedLineKeepsReleaseThatHasStarted(t *testing.T) {
+	const values = "applications.values: {till: {key: old}}\n"
+	for before, want := range map[string]string{"v1": "shop:v1", "typo": "oci:shop@sha256:v1"} {
+		inOpenShop(t, func(s *shop) {
+			s.apply(true, till(before, "old"))
+			s.run()
+			require.Empty(s.t, s.apply(true, values))
+			s.requireStarted()
+			status := s.requireState(api.ConfigurationDone)
+			require.Equal(s.t, want, status.Release)
+			require.Equal(s.t, "v1", s.Snapshot().RolloutState.Target.Version)
+			require.Contains(s.t, status.Overrides[0].Advice, want)
+			require.True(s.t, s.preview(values, nil).Repeats)
+		})
+	}
+}
+
+func TestChangeConfiguration_UnchangedFileRetriesReleaseOfCommand(t *testing.T) {
+	inOpenShop(t, func(s *shop) {
+		require.NoError(s.t, s.as(roles.LevelAdmin, startV2))
+		s.decide(rollout.Halt{Reason: condition.TypeRolloutHalted.Warning("It has failed.").List()})
+		s.requireState(api.ConfigurationHalted)
+		s.apply(true, till("v1", "old"))
+		s.requireStarted("os2", "v2 with old")
+		require.Len(s.t, s.requireState(api.ConfigurationDone).Overrides, 1)
+	})
+}
+
+func TestChangeConfiguration_FleetRevertsOverridesOnceConfirmed(t *testing.T) {
+	inOpenShop(t, func(s *shop) {
+		text := till("v1", "old") + "p2p.users: []\n"
+		s.apply(false, text)
 		s.run()
-		require.Empty(s.t, s.requireState(api.ConfigurationDone).Edits)
+		require.NoError(s.t, s.as(roles.LevelAdmin, startV2))
+		_, err := s.AddUser(s.t.Context(), api.UserRequest{ID: userKey, Name: "bob", Role: roles.LevelAdmin})
+		require.NoError(s.t, err)
+
+		plan := s.preview(text, new(roles.Fleet))
+		require.False(s.t, plan.Repeats)
+		require.Len(s.t, plan.Overwrites, 2)
+		req := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: shopText + text, Fleet: &roles.Fleet{Serial: 1}}
+		_, err = s.ChangeConfiguration(s.t.Context(), req)
+		require.ErrorIs(s.t, err, api.ErrRefused)
+		req.Overwrite = true
+		_, err = s.ChangeConfiguration(s.t.Context(), req)
+		require.NoError(s.t, err)
+		s.requireStarted()
+		status := s.requireState(api.ConfigurationDone)
+		require.Equal(s.t, "shop:v1", status.Release)
+		require.Empty(s.t, status.Overrides)
+		require.Empty(s.t, roles.Admins(s.Snapshot().View))
+		require.Contains(s.t, s.preview("", new(roles.Fleet)).Changes,
+			api.ConfigurationChange{Key: "upgrade.release", Text: "none instead of shop:v1"})
 	})
 }
 
@@ -55,10 +133,11 @@ func TestRolloutUndo_SelectsOnlyPreviousReleaseWithItsValues(t *testing.T) {
 			s.started = nil
 			require.NoError(s.t, s.as(roles.LevelOperator, undo), name)
 			s.requireStarted(started...)
-			require.Contains(s.t, s.requireState(api.ConfigurationDone).Edits[1].Text, "the earlier till.key;")
-			for _, want := range []string{"oci:shop@sha256:v1", "key: old", "join: approval"} {
-				require.Contains(s.t, s.document(), want, name)
-			}
+			status := s.requireState(api.ConfigurationDone)
+			require.Contains(s.t, status.Overrides[1].Text, "the earlier till.key;")
+			require.Equal(s.t, "oci:shop@sha256:v1", status.Release, name)
+			require.Equal(s.t, "key: old", s.runningValues(), name)
+			require.Equal(s.t, roles.JoinApproval, s.Snapshot().State.Policy.Join, name)
 			require.Error(s.t, s.as(roles.LevelOperator, undo), name)
 			require.NoError(s.t, s.as(roles.LevelOperator, api.RolloutRequest{Action: api.RolloutPause}))
 			require.NoError(s.t, s.as(roles.LevelOperator, api.RolloutRequest{Action: api.RolloutResume}))
@@ -67,13 +146,17 @@ func TestRolloutUndo_SelectsOnlyPreviousReleaseWithItsValues(t *testing.T) {
 				Action: api.ConfigurationApply, Text: s.document(), Now: true,
 			})
 			require.NoError(s.t, err)
-			require.Empty(s.t, plan.Changes, "the document describes the site")
+			require.Empty(s.t, plan.Changes, "the same file does not revert the undo")
 			s.requireStarted()
+
+			s.apply(true, till("v2", "new")+"p2p.join: lan\n")
+			s.requireStarted()
+			require.Equal(s.t, status.Overrides, s.requireState(api.ConfigurationDone).Overrides, name)
 		})
 	}
 }
 
-func TestChangeRollout_RefusesToEditDelegatedRelease(t *testing.T) {
+func TestChangeRollout_RefusesToOverrideDelegatedRelease(t *testing.T) {
 	inOpenShop(t, func(s *shop) {
 		s.apply(false, "applications.values: {till: {key: old}}\n")
 		s.run()
@@ -97,12 +180,12 @@ func TestChangeRollout_RefusesToEditDelegatedRelease(t *testing.T) {
 	})
 }
 
-func TestUsers_AreEditsThatCarryNoOtherChange(t *testing.T) {
+func TestUsers_AreOverridesThatCarryNoOtherChange(t *testing.T) {
 	inNewShop(t, func(s *shop) {
 		_, err := s.AddUser(s.t.Context(), api.UserRequest{ID: userKey, Name: "bob", Role: roles.LevelAdmin})
 		require.NoError(s.t, err)
-		require.Contains(s.t, s.document(), userKey)
-		require.Len(s.t, s.requireState(api.ConfigurationNone).Edits, 1, "no node replaces its file for that")
+		require.Equal(s.t, shopText, s.document())
+		require.Len(s.t, s.requireState(api.ConfigurationNone).Overrides, 1, "no node replaces its file for that")
 
 		text := "p2p.users: [{name: bob, role: admin, key: " + userKey + "}]\nruncmd: [date]\n"
 		s.apply(false, text)
@@ -110,9 +193,15 @@ func TestUsers_AreEditsThatCarryNoOtherChange(t *testing.T) {
 		before := s.requireState(api.ConfigurationDeferred)
 		_, err = s.RemoveUser(s.t.Context(), userKey)
 		require.NoError(s.t, err)
-		require.NotContains(s.t, s.document(), userKey)
+		require.Equal(s.t, shopText+text, s.document())
 		s.requireStarted()
-		require.Equal(s.t, before, s.requireState(api.ConfigurationDeferred))
+		after := s.requireState(api.ConfigurationDeferred)
+		require.True(s.t, after.Overrides[0].IsRemoval)
+		access, err := s.Users(s.t.Context(), nil)
+		require.NoError(s.t, err)
+		require.Equal(s.t, after.Overrides, access.Overrides)
+		after.Overrides = before.Overrides
+		require.Equal(s.t, before, after)
 
 		s.apply(false, text)
 		_, err = s.ChangeConfiguration(s.t.Context(), api.ConfigurationRequest{Action: api.ConfigurationUndo})
@@ -121,7 +210,7 @@ func TestUsers_AreEditsThatCarryNoOtherChange(t *testing.T) {
 	})
 }
 
-func TestAddUser_DemotesWithoutEditByHand(t *testing.T) {
+func TestAddUser_DemotesWithoutOverride(t *testing.T) {
 	inNewShop(t, func(s *shop) {
 		demote := func(role roles.AccessLevel) error {
 			_, err := s.AddUser(s.t.Context(), api.UserRequest{ID: userKey, Name: "bob", Role: role, IsDemotion: true})
@@ -133,7 +222,7 @@ func TestAddUser_DemotesWithoutEditByHand(t *testing.T) {
 		require.NoError(s.t, demote(roles.LevelViewer))
 		require.ErrorIs(s.t, demote(roles.LevelAdmin), api.ErrRefused)
 		require.Empty(s.t, roles.Admins(s.Snapshot().View))
-		require.Empty(s.t, s.requireState(api.ConfigurationDeferred).Edits)
+		require.Empty(s.t, s.requireState(api.ConfigurationDeferred).Overrides)
 	})
 }
 
@@ -155,7 +244,7 @@ func TestRolloutStart_GivesEarlierReleaseItsOwnValues(t *testing.T) {
 			back := api.RolloutRequest{Action: api.RolloutStart, Target: &rollout.Image{Source: "shop:v1"}, Now: true}
 			require.NoError(s.t, s.as(roles.LevelAdmin, back))
 			s.requireStarted(started...)
-			require.Contains(s.t, s.document(), "key: old")
+			require.Equal(s.t, "key: old", s.runningValues())
 		})
 	}
 }
@@ -169,6 +258,6 @@ func TestRolloutUndo_KeepsReleaseIfOnlyValuesAreNew(t *testing.T) {
 		require.NoError(s.t, s.as(roles.LevelOperator, undo))
 		s.requireStarted()
 		require.Equal(s.t, "shop:v2", s.requireState(api.ConfigurationDone).Release)
-		require.Contains(s.t, s.document(), "key: new")
+		require.Equal(s.t, "key: new", s.runningValues())
 	})
 }

@@ -5,38 +5,36 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"strings"
 	"time"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/imageref"
+	"github.com/muster-edge/muster/node/controller/settings"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// releaseChange is a new target, or the undo of one, with the edits that make the site's document name the result.
+// releaseChange is a new target, or the undo of one, with the settings that name the result.
 type releaseChange struct {
 	// next is the site with the changed settings.
-	next  site.Snapshot
-	edits []documentEdit
-	steps []rollout.Decision // the first one describes the change
+	next      site.Snapshot
+	overrides []override
+	steps     []rollout.Decision // the first one describes the change
 }
 
-// setRelease makes the document name an image by its digest, or nothing if the image is zero.
+// setRelease makes an image the site's release, or nothing if the image is zero.
 func (r *releaseChange) setRelease(image rollout.Image) {
-	edit := documentEdit{Edit: roles.Edit{Key: keyRelease, Text: cmp.Or(image.Version, image.Digest, "removed")}}
-	reference := image.Source
-	if image.Digest != "" {
-		if !config.IsRelease(reference) { // a path that only the command could open
-			reference = imageref.Site + ":" + image.Digest
-		}
-		edit.value = reference
-	}
-	r.edits = append(r.edits, edit)
+	reference := settings.Reference(image)
 	r.next.Settings.SetRelease(reference)
+	r.overrides = append(r.overrides, override{
+		Override: settings.ReleaseOverride(reference, cmp.Or(image.Version, image.Digest)),
+		isInFile: func(file *config.Config) bool { return file.Upgrade.Release == reference },
+	})
 }
 
 // checkOwnsRelease refuses a command if the site's document has delegated its release.
@@ -98,7 +96,7 @@ func (c *Commands) planUndo(s *site.Snapshot) (*releaseChange, error) {
 	return r, c.restoreValues(r, values)
 }
 
-// restoreValues puts values that the site has run back into the document. It names them, because one may be a secret
+// restoreValues returns to values that the site has run. It names them, because one may be a secret
 // that has been rotated since.
 func (c *Commands) restoreValues(r *releaseChange, id string) error {
 	if id == r.next.Settings.Values {
@@ -114,10 +112,12 @@ func (c *Commands) restoreValues(r *releaseChange, id string) error {
 		text = "restored the earlier " + rollout.Truncate(strings.Join(paths, ", "), rollout.MaxReasonLength) +
 			"; set any rotated secret again"
 	}
-	value, err := opened.Value()
 	r.next.Settings.Values = id
-	r.edits = append(r.edits, documentEdit{roles.Edit{Key: keyValues, Text: text}, value})
-	return err
+	r.overrides = append(r.overrides, override{
+		Override: roles.Override{Key: roles.OverrideValues, Text: text, Advice: "To record that, restore them in the file."},
+		isInFile: func(file *config.Config) bool { return maps.Equal(file.Applications.Values, opened) },
+	})
+	return nil
 }
 
 // planOwnersStart plans the start of what the document names or follows, unless that has changed during the download.
@@ -161,7 +161,7 @@ func (c *Commands) checkStartable(now rollout.Input) error {
 	return nil
 }
 
-// commitChange commits the document, the settings and the rollout in one transaction.
+// commitChange commits the overrides, the settings and the rollout in one transaction.
 func (c *Commands) commitChange(ctx context.Context, s *site.Snapshot, r *releaseChange) (err error) {
 	txn := site.IfUnchanged(s.View, roles.KeySettings)
 	if r.next.Settings.ReleaseSerial != s.Settings.ReleaseSerial {
@@ -169,8 +169,8 @@ func (c *Commands) commitChange(ctx context.Context, s *site.Snapshot, r *releas
 			return err
 		}
 	}
-	if len(r.edits) > 0 {
-		if txn, err = c.editDocument(ctx, s, txn, r.edits...); err != nil {
+	if len(r.overrides) > 0 {
+		if txn, err = c.withOverrides(ctx, s, txn, r.overrides...); err != nil {
 			return err
 		}
 	}

@@ -114,8 +114,8 @@ func (c *Commands) commitRollout(ctx context.Context, s *site.Snapshot, req api.
 		return api.Rollout{}, fmt.Errorf("%s the rollout: %w", req.Action, err)
 	}
 	c.Event("rollout", change.steps[0].Describe(now.Name), requestedBy(ctx))
-	for _, e := range change.edits {
-		resp.Edits = append(resp.Edits, e.Key+": "+e.Text)
+	for _, o := range change.overrides {
+		resp.Changes = append(resp.Changes, o.Key+": "+o.Text)
 	}
 	return resp, nil
 }

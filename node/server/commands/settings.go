@@ -42,24 +42,23 @@ type sitePlan struct {
 
 // planSettings plans the keys of a document that take effect through the ledger, and adds them to result.
 func (c *Commands) planSettings(
-	ctx context.Context, s *site.Snapshot, given trial.Document, isUrgent bool, result *api.ConfigurationPlan,
+	ctx context.Context, s *site.Snapshot, given trial.Document, req api.ConfigurationRequest, result *api.ConfigurationPlan,
 ) (*sitePlan, error) {
-	current, err := c.documentText(s)
+	current, before, err := c.document(s)
 	if err != nil {
 		return nil, err
-	}
-	// The current text was valid for an earlier version or a single machine. Only the keys that it sets matter.
-	before, _, _ := config.ParseNode("the site's configuration", []byte(current))
-	if before == nil || hasLateFile(s) { // a late file owns no setting
-		before = new(config.Config)
 	}
 	after, _, err := config.ParseSite("the configuration", given.Text)
 	if err != nil {
 		return nil, asUsageError(err)
 	}
 	p := &sitePlan{next: *s}
-	if p.Plan, err = settings.NewPlan(s, before, after); err != nil {
+	file := settings.FileChange{Before: before, After: after, IsFromFleet: req.Fleet != nil}
+	if p.Plan, err = settings.NewPlan(s, file, hasLateFile(s)); err != nil {
 		return nil, asUsageError(err)
+	}
+	if p.KeepsTarget {
+		p.next.RolloutState = rollout.Apply(p.next.RolloutState, p.input().KeepTarget())
 	}
 	if err := checkKeepsAdmin(ctx, p.Users); err != nil {
 		return nil, fmt.Errorf("p2p.users does not list your key as an admin: %w", err)
@@ -67,12 +66,14 @@ func (c *Commands) planSettings(
 	result.Changes = slices.Clone(p.Changes)
 	result.Warnings = append(result.Warnings, p.Warnings...)
 	result.Ignored = p.Ignored
-	result.Repeats = current == string(given.Text) && !p.HasNewChanges() && len(s.Configuration.Edits) == 0
+	signOverrides(ctx, p.Overrides)
+	result.Overrides = p.Overrides
+	result.Repeats = current == string(given.Text) && !p.HasNewChanges() && slices.Equal(p.Overrides, s.Configuration.Overrides)
 	if err := c.resolveRelease(ctx, p, after, result); err != nil {
 		return nil, err
 	}
 	result.Warnings = append(result.Warnings, c.previewTable(ctx, p)...)
-	p.next.RolloutState.Urgent = isUrgent
+	p.next.RolloutState.Urgent = req.Now
 	p.next.RolloutState.SkipsGates = s.RolloutState.SkipsGates && result.Repeats
 	if now := p.input(); p.Interrupts() && !now.Deferral().IsZero() {
 		err = p.DeferPolicy()
@@ -92,7 +93,8 @@ func (c *Commands) planSettings(
 		p.next.RolloutState = rollout.Apply(p.next.RolloutState, rollout.Resume{})
 		p.next.RolloutState.Holds = s.RolloutState.Holds // a pause stays
 	}
-	if hadOverride := s.RolloutState.Urgent || s.RolloutState.SkipsGates; isRetry || isUrgent || hadOverride {
+	isHurried := req.Now || s.RolloutState.Urgent || s.RolloutState.SkipsGates
+	if isRetry || isHurried || p.KeepsTarget {
 		p.txn, err = withValue(s.View, p.txn, roles.KeyRollout, p.next.RolloutState)
 	}
 	return p, err
@@ -123,14 +125,14 @@ func (p *sitePlan) input() rollout.Input {
 	return now
 }
 
-// overwrites returns the edits of the site's document that the plan reverses.
-func (p *sitePlan) overwrites(s *site.Snapshot) []roles.Edit {
-	return slices.DeleteFunc(slices.Clone(s.Configuration.Edits), func(e roles.Edit) bool {
-		switch e.Key {
-		case keyUsers:
-			current, _ := roles.LookupUser(s.View, e.User)
-			return p.Users[e.User] == current
-		case keyValues:
+// overwrites returns the site's overrides whose values the plan replaces.
+func (p *sitePlan) overwrites(s *site.Snapshot) []roles.Override {
+	return slices.DeleteFunc(slices.Clone(s.Configuration.Overrides), func(o roles.Override) bool {
+		switch o.Key {
+		case roles.OverrideUser:
+			current, _ := roles.LookupUser(s.View, o.User)
+			return p.Users[o.User] == current
+		case roles.OverrideValues:
 			return p.Settings.Values == s.Settings.Values
 		}
 		isSameImage := p.release.Digest != "" && strings.HasSuffix(s.Settings.Release, p.release.Digest)

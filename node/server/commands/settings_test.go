@@ -170,7 +170,7 @@ func TestChangeConfiguration_StartsReleaseOncePerChange(t *testing.T) {
 	s.mustChange("upgrade.release: os:v2", "p2p.dns: true")
 	require.False(t, isDue())
 
-	s.mustChange("p2p.dns: true")
+	s.mustChange("upgrade.release: os:v3")
 	s.mustChange()
 	require.True(t, isDue(), "the release has changed twice")
 }

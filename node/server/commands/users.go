@@ -32,8 +32,11 @@ func (c *Commands) Users(context.Context, api.Empty) (api.Access, error) {
 		TokenSince: cmp.Or(enrolment.Value.RotatedAt, s.Settings.CreatedAt),
 	}
 	authors := map[roles.NodeID]string{}
-	for _, e := range s.Configuration.Edits {
-		authors[e.User] = e.Author
+	for _, o := range s.Configuration.Overrides {
+		if o.Key == roles.OverrideUser {
+			authors[o.User] = o.Author
+			access.Overrides = append(access.Overrides, o)
+		}
 	}
 	for id, user := range roles.All[roles.User](s.View, roles.PrefixUser) {
 		access.Users = append(access.Users, api.User{ID: string(id), Name: user.Name, Role: user.Level, AddedBy: authors[id]})
@@ -73,7 +76,7 @@ func checkKeepsAdmin(ctx context.Context, next settings.Users) error {
 	return nil
 }
 
-// AddUser adds an entry to p2p.users, or changes one. Unlike a file, it also restores a key that was removed.
+// AddUser adds a user, or changes one. Unlike a file, it also restores a key that was removed.
 func (c *Commands) AddUser(ctx context.Context, req api.UserRequest) (api.Empty, error) {
 	if !slices.Contains(roles.AccessLevels, req.Role) || !roles.IsLabel(req.Name) {
 		return nil, api.UsageError(errors.New(
@@ -82,10 +85,17 @@ func (c *Commands) AddUser(ctx context.Context, req api.UserRequest) (api.Empty,
 	id := roles.NodeID(req.ID)
 	user := roles.User{Name: req.Name, Level: req.Role}
 	event := fmt.Sprintf("added user %s with the role %s", req.Name, req.Role)
-	edit := roles.Edit{Key: keyUsers, User: id, Text: event}
+	entry := override{
+		Override: roles.Override{
+			Key: roles.OverrideUser, User: id, Text: event,
+			Advice: fmt.Sprintf("To record that, list `{name: %q, role: %s, key: %s}`.", req.Name, req.Role, id),
+		},
+		isInFile: func(file *config.Config) bool { // a fleet's directory has the demotion already
+			return req.IsDemotion || settings.ConfiguredUsers(file.P2P.Users)[id] == user
+		},
+	}
 	if req.IsDemotion {
 		event = fmt.Sprintf("demoted user %s to the role %s", req.Name, req.Role)
-		edit.Text = ""
 	}
 	return nil, c.onMaster(ctx, "add a user", func(s *site.Snapshot) error {
 		users := settings.CurrentUsers(s.View)
@@ -103,7 +113,7 @@ func (c *Commands) AddUser(ctx context.Context, req api.UserRequest) (api.Empty,
 		if err != nil {
 			return err
 		}
-		if txn, err = c.editDocument(ctx, s, txn, documentEdit{edit, users.List()}); err != nil {
+		if txn, err = c.withOverrides(ctx, s, txn, entry); err != nil {
 			return err
 		}
 		if err := c.propose(ctx, txn); err != nil {
@@ -114,8 +124,8 @@ func (c *Commands) AddUser(ctx context.Context, req api.UserRequest) (api.Empty,
 	})
 }
 
-// RemoveUser removes an entry from p2p.users, and changes nothing else. Each node closes that key's connections when it
-// receives the change. A document that cannot be edited does not prevent that, because the tombstone overrides it.
+// RemoveUser removes a user, and changes nothing else. Each node closes that key's connections when it receives the
+// change. A failure to record the override does not prevent that, because the tombstone takes precedence over any file.
 func (c *Commands) RemoveUser(ctx context.Context, key string) (api.Empty, error) {
 	if _, isKey := identity.Parse(key); !isKey {
 		return nil, api.UsageError(fmt.Errorf("there is no user with the ID %.64q; see `muster user list`", key))
@@ -134,11 +144,10 @@ func (c *Commands) RemoveUser(ctx context.Context, key string) (api.Empty, error
 		}
 		reason := requestedBy(ctx)
 		if isListed {
-			edited, err := c.editDocument(ctx, s, txn, documentEdit{roles.Edit{Key: keyUsers, User: id}, users.List()})
-			if err == nil {
-				txn = edited
+			if recorded, err := c.withOverrides(ctx, s, txn, removalOf(id, user)); err == nil {
+				txn = recorded
 			} else {
-				reason += fmt.Sprintf("; p2p.users still lists the key: %v", err)
+				reason += fmt.Sprintf("; p2p.users may still list the key: %v", err)
 			}
 		}
 		if err := c.propose(ctx, txn); err != nil {
@@ -147,6 +156,19 @@ func (c *Commands) RemoveUser(ctx context.Context, key string) (api.Empty, error
 		c.Event("user", "removed user "+cmp.Or(user.Name, key), reason)
 		return nil
 	})
+}
+
+func removalOf(id roles.NodeID, user roles.User) override {
+	return override{
+		Override: roles.Override{
+			Key: roles.OverrideUser, User: id, IsRemoval: true, Text: "removed user " + user.Name,
+			Advice: fmt.Sprintf("To record that, delete the entry with the key %s.", id),
+		},
+		isInFile: func(file *config.Config) bool {
+			_, isListed := settings.ConfiguredUsers(file.P2P.Users)[id]
+			return !isListed
+		},
+	}
 }
 
 // Site returns the site file, which a remote client needs to find this site.

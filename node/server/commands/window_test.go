@@ -221,7 +221,7 @@ func TestWindow_HoldsSiteWithoutBundleAndSoaksAsConfigured(t *testing.T) {
 		s.apply(false, "")
 		s.requireStarted()
 		require.Equal(s.t, time.Minute, s.Snapshot().Settings.Strategy.Soak, "nothing is inherited")
-		require.Zero(s.t, s.Snapshot().RolloutState.Target)
+		require.Equal(s.t, "os2", s.Snapshot().RolloutState.Target.Version, "the release stays")
 	})
 }
 
