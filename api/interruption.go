@@ -1,8 +1,12 @@
 package api
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"strings"
+
+	"golang.org/x/mod/semver"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s/skew"
@@ -12,7 +16,8 @@ import (
 // Interruption is a part of a change that can interrupt the site's application.
 type Interruption struct {
 	Kind rollout.InterruptionKind `json:"kind"`
-	// Nodes are the names of the nodes that restart. Version is that of the OS image or the application.
+	// Nodes are the names of the nodes that restart. Version is that of the OS image or the application, or
+	// the reference of a release that is not resolved.
 	Nodes   []string `json:"nodes,omitempty"`
 	Version string   `json:"version,omitempty"`
 	// Running is the version that it replaces, if any.
@@ -46,6 +51,10 @@ func PreviewInterruptions(in rollout.Input, release rollout.Image) (all Interrup
 				Released: in.State.Urgent && !next.Deferral.IsZero(),
 			})
 		}
+		if next.Kind == rollout.InterruptionRelease {
+			all[i].Version = in.Release
+			all[i].Running = cmp.Or(in.State.Application.Version(), runningVersions(in))
+		}
 		if next.Node != "" {
 			all[i].Nodes = append(all[i].Nodes, in.Name(next.Node))
 		}
@@ -53,8 +62,37 @@ func PreviewInterruptions(in rollout.Input, release rollout.Image) (all Interrup
 	return all
 }
 
+// runningVersions names the versions of the nodes' OS images.
+func runningVersions(in rollout.Input) string {
+	var all []string
+	for _, m := range in.Machines {
+		if version := m.Running.Version; version != "" && !slices.Contains(all, version) {
+			all = append(all, version)
+		}
+	}
+	return joinNamesTruncated(all)
+}
+
 // String returns a form like "the reboot of n1 and n2 from v8 into v9".
 func (i Interruption) String() string {
+	if i.isDowngrade() {
+		return i.action() + " (a downgrade)"
+	}
+	return i.action()
+}
+
+// isDowngrade reports whether both versions are numbers such as v2 or 1.4.0, and the new one is lower. It ignores
+// suffixes, because those of `git describe` do not sort as pre-releases do.
+func (i Interruption) isDowngrade() bool {
+	number := func(version string) string {
+		version, _, _ = strings.Cut(version, "-")
+		return "v" + strings.TrimPrefix(version, "v")
+	}
+	next := number(i.Version)
+	return semver.IsValid(next) && semver.Compare(next, number(i.Running)) < 0
+}
+
+func (i Interruption) action() string {
 	switch nodes := joinNamesTruncated(i.Nodes); i.Kind {
 	case rollout.InterruptionPolicy:
 		return "the change of the masters or the virtual IP, for which K3s restarts"
@@ -75,7 +113,8 @@ func (i Interruption) String() string {
 		}
 		return "the trial of application " + version + " with its values, which restarts the pods that change"
 	}
-	return "the release, which is not resolved yet, and may reboot every node"
+	return "the change of the release" + imageClause("from", i.Running, i.RunningK3s) + imageClause("to", i.Version, i.K3s) +
+		", which is not resolved yet, and may reboot every node"
 }
 
 // imageClause returns a form like " into v9 (K3s v1.36.2+k3s1)", without the parts that are unknown.
