@@ -1,15 +1,10 @@
 package fleet
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -17,6 +12,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/tree"
+	"github.com/muster-edge/muster/internal/sops"
 )
 
 // sourceFile is the base file or an overlay. It is parsed and decrypted at most once. Its trees have no dotted keys, and
@@ -110,7 +106,7 @@ func (f *sourceFile) decrypted(ctx context.Context) (*tree.Node, error) {
 		if err != nil || f.metadata == nil {
 			return stored, err
 		}
-		text, err := decrypt(ctx, f.text)
+		text, err := sops.Decrypt(ctx, f.text)
 		if err != nil {
 			return nil, fmt.Errorf("decrypt %s: %w", f.name, err)
 		}
@@ -151,32 +147,6 @@ func parseSource(name string, text []byte) (*tree.Node, error) {
 		return nil, fmt.Errorf("%s: p2p.network_token: remove this key, because each site gets its own token", token.Origin)
 	}
 	return root, err
-}
-
-// decrypt runs the user's sops, which knows the user's keys. It gets a copy of the ciphertext, because the file may have
-// changed since it was read. The plain text comes through a pipe.
-func decrypt(ctx context.Context, ciphertext []byte) ([]byte, error) {
-	dir, err := os.MkdirTemp("", "muster-sops")
-	if err != nil {
-		return nil, err
-	}
-	defer os.RemoveAll(dir)
-	file := filepath.Join(dir, "encrypted.yaml")
-	if err := os.WriteFile(file, ciphertext, 0o600); err != nil {
-		return nil, err
-	}
-	var stderr bytes.Buffer
-	cmd := exec.CommandContext(ctx, "sops", "--decrypt", file)
-	cmd.Stderr = &stderr
-	text, err := cmd.Output()
-	switch {
-	case errors.Is(err, exec.ErrNotFound):
-		return nil, errors.New("the file is encrypted with SOPS, but sops is not in PATH")
-	case err != nil:
-		message := Shorten(strings.Join(strings.Fields(stderr.String()), " "))
-		return nil, cmp.Or(ctx.Err(), fmt.Errorf("sops: %w: %s", err, message))
-	}
-	return text, nil
 }
 
 // DescribeSecrets returns a line for each encrypted path, with the files that set it. It decrypts nothing.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/internal/sops"
 	"github.com/muster-edge/muster/p2p/token"
 )
 
@@ -50,6 +51,9 @@ func IsInvalid(err error) bool {
 // content. Oversized input is truncated just past the limit, so that validation rejects it.
 func ReadConfig(c *cobra.Command, name string) (string, []byte, error) {
 	data, err := ReadInput(c, name, config.MaxSize)
+	if isEncrypted(data) {
+		err = errors.New("the file is encrypted with SOPS. Pipe the output of `sops decrypt` to this command, with - as the file")
+	}
 	if name == "-" {
 		name = "standard input"
 		if err == nil && len(data) == 0 { // a machine must not be installed without its token
@@ -60,6 +64,24 @@ func ReadConfig(c *cobra.Command, name string) (string, []byte, error) {
 		return name, nil, UsageError(fmt.Errorf("read configuration: %w", err))
 	}
 	return name, data, nil
+}
+
+// ReadDecrypted is like [ReadInput] for a cloud-config, and decrypts it if SOPS has encrypted it. sops may call the key
+// servers that the file names, so a command that promises to be safe for untrusted files must not use this.
+func ReadDecrypted(c *cobra.Command, name string) ([]byte, error) {
+	text, err := ReadInput(c, name, config.MaxSize)
+	if err != nil || !isEncrypted(text) {
+		return text, err
+	}
+	if text, err = sops.Decrypt(c.Context(), text); err != nil {
+		return nil, fmt.Errorf("decrypt %s: %w", name, err)
+	}
+	return text, nil
+}
+
+func isEncrypted(text []byte) bool {
+	root, _ := config.ParseOverlay("", text) // the caller reports a malformed file
+	return root.Get("sops") != nil
 }
 
 // PreviewConfig is ParseConfig for commands that install the configuration on a machine. It also prints a summary.

@@ -105,7 +105,8 @@ func newApplyCommand() *cobra.Command {
 		Use: "apply FILE", Args: cobra.ExactArgs(1), ValidArgsFunction: cmdutil.CompleteCloudConfigs,
 		Short: "Roll out a new configuration to the site",
 		Long: `Replace the site's configuration with FILE (- for standard input). The command
-first shows the diff and what each node must restart.
+first shows the diff and what each node must restart. It runs sops to decrypt a
+file that SOPS has encrypted.
 
 One node, the canary, applies the configuration first. If it fails its health
 check, it rolls back and the other nodes are not changed. Otherwise they apply it
@@ -147,7 +148,7 @@ func applyRequest(c *cobra.Command, args []string) (req api.ConfigurationRequest
 
 // readSiteConfig reads and validates a site's configuration. The site validates it too, but does not know the file name.
 func readSiteConfig(c *cobra.Command, name string) (string, error) {
-	text, err := cmdutil.ReadInput(c, name, api.MaxRequestSize)
+	text, err := cmdutil.ReadDecrypted(c, name)
 	if name == "-" {
 		name = "standard input"
 	}

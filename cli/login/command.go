@@ -26,6 +26,7 @@ func NewCommand() *cobra.Command {
 		Long: `Find the site whose cloud-config is FILE (- for standard input), and wait until it
 has formed. Once you confirm its machines, they are pinned: only they get secrets
 from this computer. Then add a context to your kubeconfig, and make it current.
+FILE may be encrypted with SOPS.
 
 Repeat the command to pin machines that have joined since. With --site, that needs
 no FILE. After a recovery, add --replace, which also confirms the recovery for the
@@ -94,7 +95,7 @@ The same user as an entry of p2p.users, with the least access:
 
 // loginWithFile takes a cloud-config or a site file. name may be "".
 func loginWithFile(l *Login, file, name string) error {
-	text, err := cmdutil.ReadInput(l.Command, file, api.MaxSiteFileSize)
+	text, err := cmdutil.ReadDecrypted(l.Command, file)
 	if err != nil {
 		return cmdutil.UsageError(err)
 	}

@@ -258,6 +258,7 @@ func (c *Commands) nextRevision(
 			return next, given, plan, fmt.Errorf("%w: the file's p2p.network_token is not one of this site's, so the file may "+
 				"be meant for another site. If it is meant for this one, remove that key", api.ErrRefused)
 		}
+		plan.IgnoredKeys = slices.DeleteFunc(plan.IgnoredKeys, func(key string) bool { return key == "p2p.network_token" })
 		if now.Target != "" && now.LastGood != now.Target { // overwrite an unconfirmed revision, which is no rollback target
 			next.Target = now.Target
 		}

@@ -260,11 +260,12 @@ func TestChangeConfiguration_RefusesTokenOfAnotherSite(t *testing.T) {
 	for line, want := range map[string]error{
 		first.Encode(): nil, now.Current: nil, now.Previous[0]: nil, foreign.Encode(): api.ErrRefused, "typo": api.ErrRefused,
 	} {
-		_, err := s.master.ChangeConfiguration(t.Context(), api.ConfigurationRequest{
+		plan, err := s.master.ChangeConfiguration(t.Context(), api.ConfigurationRequest{
 			Action: api.ConfigurationApply, Text: siteText("b") + "p2p.network_token: " + line, DryRun: true,
 		})
 		require.ErrorIs(t, err, want)
 		require.NotContains(t, fmt.Sprint(err), line)
+		require.Empty(t, plan.IgnoredKeys, "the site's own token needs no warning")
 	}
 }
 
