@@ -244,13 +244,13 @@ func checkFollow(text string) string {
 // IsRelease reports whether text is valid as upgrade.release.
 func IsRelease(text string) bool { return checkRelease(text) == "" }
 
-// checkRelease accepts a reference to a registry, to an OCI layout or archive, or to an image that the site has.
+// checkRelease accepts a reference to a registry, or to an OCI layout or archive. It refuses one to an image that only the
+// site has, because the file must be enough to rebuild the site.
 func checkRelease(text string) string {
 	scheme, location, _ := imageref.Split(text)
 	isName := scheme == imageref.Registry && imageNamePattern.MatchString(location)
 	isPath := scheme == imageref.Layout && strings.HasPrefix(location, "/")
-	isShared := scheme == imageref.Site && strings.HasPrefix(location, "sha256:")
-	if !isName && !isPath && !isShared {
+	if !isName && !isPath {
 		return "must be a reference such as registry.example/shop:v9, or ocifile: and an absolute path"
 	}
 	return ""

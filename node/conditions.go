@@ -74,7 +74,9 @@ func (v *statusView) memberConditions(m *siteMember, reported condition.List) co
 		all = append(all, policyDrift(desiredPolicy(v.configReader.Applied(), s.State.Policy), s.State.Policy)...)
 	}
 	all = append(all, failover.RemoteConditions(s)...)
-	if !s.IsMaster() { // a master has a coordinator.VolumeMonitor
+	if s.IsMaster() {
+		all = append(all, s.Rollout(time.Now()).ImageDrift()...)
+	} else { // a master has a coordinator.VolumeMonitor
 		for _, id := range view.unreachable(slices.Sorted(maps.Keys(s.State.Names))) {
 			all = append(all, coordinator.UnknownVolumes(s, id, "this node is not a master").List()...)
 		}

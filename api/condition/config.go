@@ -18,6 +18,11 @@ var (
 		Message: "The configuration file was edited on the node. The site's next revision replaces it.",
 		Remedy:  Advise("Add the changes that you want to keep to the site's file, and run %s.", applyConfig),
 	})
+	ImagesDiffer = define(Definition{
+		Code: "ImagesDiffer", Type: TypeConfigDrift, Severity: Warning, SiteWide: true,
+		Message: "The site has no release, and the image of {@nodes} is not {version}, which the other nodes run.",
+		Remedy:  Advise("To give every node the same image, run %s with that image.", startRollout),
+	})
 	ConfigKeysDropped = define(Definition{
 		Code: "ConfigKeysDropped", Type: TypeConfigDrift, Severity: Warning,
 		Message: "The site's configuration replaced the node's own file, and lacks that file's values for {keys}.",

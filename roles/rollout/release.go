@@ -37,6 +37,31 @@ func (s Input) IsReleaseDue() bool {
 // hasNoRelease reports whether the configuration neither names a release nor delegates it.
 func (s Input) hasNoRelease() bool { return s.Release == "" && s.Follow == "" }
 
+// ImageDrift names the nodes that do not run the most common version, if the site has no release that would upgrade
+// them. It compares versions, because the digests of one version differ between platforms.
+func (s Input) ImageDrift() condition.List {
+	counts := map[string]int{}
+	common := ""
+	for _, m := range s.Machines {
+		if version := m.Running.Version; version != "" {
+			counts[version]++
+			if counts[version] > counts[common] {
+				common = version
+			}
+		}
+	}
+	if len(counts) < 2 || !s.hasNoRelease() || Status(s).Phase != PhaseDone {
+		return nil
+	}
+	var others []string
+	for _, m := range s.Machines {
+		if version := m.Running.Version; version != "" && version != common {
+			others = append(others, m.ID)
+		}
+	}
+	return condition.ImagesDiffer.New("nodes", others, "version", common).List()
+}
+
 // StartRelease returns the Start for the configuration's release, which has resolved to image.
 func (s Input) StartRelease(image Image) Start {
 	return s.start(OriginCloudConfig, s.releaseRevision(), image)

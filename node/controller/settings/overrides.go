@@ -54,7 +54,8 @@ func (f FileChange) changesRelease() bool {
 
 // Reference returns the release that names an image by its digest, or "" if the image is zero.
 func Reference(image rollout.Image) string {
-	if image.Digest == "" || config.IsRelease(image.Source) {
+	scheme, _, _ := imageref.Split(image.Source)
+	if image.Digest == "" || scheme == imageref.Site || config.IsRelease(image.Source) {
 		return image.Source
 	}
 	return imageref.Site + ":" + image.Digest // the source is a path that only a command could open

@@ -82,6 +82,7 @@ func TestChangeConfiguration_RejectedSettingChangesNothing(t *testing.T) {
 		"p2p.vpn.range: 10.9.0.0/16":               "mesh addresses are permanent",
 		"cosign-key: /nowhere":                     "cosign-key",
 		"upgrade.follow: registry.example/os:main": "requires cosign-key",
+		"upgrade.release: site:sha256:df07":        "must be a reference",
 	} {
 		_, err := s.change(line, "p2p.join: open")
 		require.ErrorContains(t, err, want)
