@@ -109,10 +109,15 @@ func (v siteView) conditions() condition.List {
 	all = append(all, v.etcdCondition().List()...)
 	all = append(all, v.describeUnreachable(v.unexplainedAbsences())...)
 	in := roles.Input{State: v.state, Health: v.health, Self: v.self}
+	claims := v.state.HardwareClaims()
 	for _, id := range v.unreachable(slices.Sorted(maps.Keys(v.state.Names))) {
 		if m, found := in.Reinstalled(id); found {
 			all = append(all, condition.NodeReinstalled.New("new", m.ID, "id", id).About(string(id)))
+			delete(claims, id)
 		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(claims)) {
+		all = append(all, condition.HardwareClaimed.New("claimants", condition.IDs(claims[id])).About(string(id)))
 	}
 	isPlanned := v.reported.Has(condition.MasterSlotsOpen) || v.reported.Has(condition.MasterSlotsRequireNodes)
 	if v.founded && !isPlanned {

@@ -184,6 +184,10 @@ func TestSiteConditions_DegradeTheSiteButNotTheNode(t *testing.T) {
 		"the witness does not vote": {
 			func(v *siteView) { v.state.Tiebreaker = nil }, []condition.Code{condition.WitnessNotVoting},
 		},
+		"a worker claims the serial number of a running master": {
+			func(v *siteView) { v.state.Members[1].Serial, v.state.Members[2].Serial = "S1", "S1" },
+			[]condition.Code{condition.HardwareClaimed},
+		},
 		"two machines have a worker's key": {
 			func(v *siteView) { v.health["w"] = roles.Health{Alive: true, Conflict: true} },
 			[]condition.Code{condition.IdentityConflict},

@@ -107,10 +107,11 @@ func (a *testAgent) phase() phaseRecord { return a.phases.get() }
 func (a *testAgent) status() api.Status { return a.view.status() }
 func (a *testAgent) nodes() []api.Node  { return a.view.nodes() }
 
-// conditions returns the agent's conditions, except for the warnings about the test's configuration.
+// conditions returns the agent's conditions, except for the warnings about the test's configuration, and about the
+// hardware that all its agents share.
 func (a *testAgent) conditions() condition.Reports {
 	return slices.DeleteFunc(a.view.conditions(), func(r condition.Report) bool {
-		return r.Code == condition.ConfigWarning || r.Code == condition.PolicyDrift
+		return r.Code == condition.ConfigWarning || r.Code == condition.PolicyDrift || r.Code == condition.HardwareClaimed
 	})
 }
 

@@ -89,3 +89,40 @@ func (in Input) Reinstalled(id NodeID) (Member, bool) {
 	}
 	return found[0], true
 }
+
+// HardwareClaims returns the members that report the serial number or a MAC address of an earlier member, by that
+// member. It leaves out two harmless cases. What two founders share belongs to their model, as the serial numbers of
+// cheap boards do. A member that another row selects by its hardware or ID cannot inherit a row.
+func (s State) HardwareClaims() map[NodeID][]NodeID {
+	claims := map[NodeID][]NodeID{}
+	owners := map[string]NodeID{}
+	isOfModel := map[string]bool{}
+	for _, m := range s.ActiveMembers() {
+		for _, identifier := range append(strings.Fields(m.MACs), m.Serial) {
+			switch owner := owners[identifier]; {
+			case identifier == "", isOfModel[identifier], owner == m.ID:
+			case owner == "":
+				owners[identifier] = m.ID
+			case m.Admission == AdmittedAsFounder:
+				isOfModel[identifier] = true
+			case s.Row(m.ID).Selector() == "" && !slices.Contains(claims[owner], m.ID):
+				claims[owner] = append(claims[owner], m.ID)
+			}
+		}
+	}
+	return claims
+}
+
+// Heirs returns the members that may get a member's row or name once it is removed, because they describe themselves
+// as that machine.
+func (s State) Heirs(id NodeID) (heirs []NodeID) {
+	old, _ := s.Member(id)
+	for _, m := range s.ActiveMembers() {
+		isSelected := s.Table.Selects(s.Rows[id], m, s.Names[m.ID])
+		canInherit := m.ID != id && s.Rows[m.ID] == ""
+		if canInherit && (isSelected || m.Resembles(old)) {
+			heirs = append(heirs, m.ID)
+		}
+	}
+	return heirs
+}

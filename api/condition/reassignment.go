@@ -63,6 +63,13 @@ var (
 			"it can run.",
 		Remedy: Advise("Add or repair a worker, or remove --node-taint from k3s.args."),
 	})
+	HardwareClaimed = define(Definition{
+		Code: "HardwareClaimed", Type: TypeIdentityConflict, Severity: Warning, Permanent: true,
+		Message: "The node's serial number or MAC address is also reported by {@claimants}, which joined later.",
+		Remedy: Advise("Compare the IDs in %s with the machines' screens. Give a machine that is yours its own row in the "+
+			"table of nodes. If it is not yours, run %s.",
+			OnSite.Run("muster nodes -o wide"), OnSite.Run("muster node revoke NODE")),
+	})
 	NodeReinstalled = define(Definition{
 		Code: "NodeReinstalled", Type: TypeNodeUnreachable, Severity: Warning, NeedsLink: true, Permanent: true,
 		Message: "The node is unreachable, and seems to have been reinstalled: {@new} has joined since, and reports " +

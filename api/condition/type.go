@@ -21,7 +21,7 @@ var (
 	TypeMembershipLost = defineType("MembershipLost",
 		"The node was removed or revoked, or its token is no longer accepted.")
 	TypeIdentityConflict = defineType("IdentityConflict",
-		"Two machines use the same key, usually because a disk was cloned.")
+		"Two machines use the same key, usually because a disk was cloned, or report the same hardware.")
 	TypeSiteConflict = defineType("SiteConflict",
 		"Two sites have the same token (split brain).")
 	TypeSiteMerging = defineType("SiteMerging",

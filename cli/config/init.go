@@ -33,9 +33,15 @@ These choices are final once the machines have booted. The file's comments show 
   Encryption     off, for disks and for Secrets
 `
 
+// joinNotes say what a copy of the file gives, for each value of --join.
+var joinNotes = map[string]string{
+	"lan":      "Whoever has this file and is on the site's LAN can join, and gets its secrets. See --join approval.",
+	"approval": "Whoever has this file and is on the site's LAN can join in its first hour. Later machines need `muster node approve`.",
+}
+
 // starterValues fill in starterConfig.
 type starterValues struct {
-	Name, Token             string
+	Name, Token, Join       string
 	Masters                 int
 	VIP                     net.IP
 	Admin, AdminKey, SSHKey string
@@ -61,12 +67,17 @@ and never overwrites an existing file.`,
 	c.Flags().StringVar(&v.Name, "name", "home", "`NAME` of the site")
 	c.Flags().IntVar(&v.Masters, "masters", 3, "number of control plane nodes: 1, 3 or 5")
 	c.Flags().IPVar(&v.VIP, "vip", nil, "virtual IP: an unused `ADDRESS` on the machines' LAN")
+	c.Flags().StringVar(&v.Join, "join", "lan", "`POLICY` for new machines: lan, or approval by an admin")
+	cmdutil.CompleteChoices(c, "join", "lan", "approval")
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		if err := cmdutil.CheckSiteName(v.Name); err != nil {
 			return err
 		}
 		if !slices.Contains([]int{1, 3, 5}, v.Masters) {
 			return cmdutil.UsageError(errors.New("--masters must be 1, 3 or 5; for two, see docs/guides/high-availability.md"))
+		}
+		if joinNotes[v.Join] == "" {
+			return cmdutil.UsageError(errors.New("--join must be lan or approval"))
 		}
 		var sshFile string
 		sshFile, v.SSHKey = findSSHKey()
@@ -82,6 +93,7 @@ and never overwrites an existing file.`,
 		if err != nil {
 			return err
 		}
+		fmt.Fprintln(c.ErrOrStderr(), joinNotes[v.Join])
 		fmt.Fprintf(c.ErrOrStderr(), "This computer's key is the admin of site %s.\n", v.Name)
 		if sshFile == "" {
 			cmdutil.Warnf(c, "there is no second way in if you lose this computer, because ~/.ssh has no public key. Run "+

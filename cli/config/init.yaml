@@ -19,7 +19,7 @@ p2p:
 
   # By default, machines on the site's LAN join without a person. If you do not
   # trust that LAN, make them wait for `muster node approve`.
-  # join: approval
+  {{if eq .Join "lan"}}# {{end}}join: approval
 
   # Close the Kubernetes API to the LAN. kubectl still works after `muster login`.
   # private_api: true

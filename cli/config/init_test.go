@@ -51,10 +51,21 @@ func TestConfigInit_GivesOwnerTwoWaysIn(t *testing.T) {
 	require.Len(t, cfg.K3s.Args, 6)
 }
 
+func TestConfigInit_SaysWhoCanJoin(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	for join, args := range map[string]string{"lan": "config init", "approval": "config init --join approval"} {
+		r := clitest.Run(t, "", strings.Fields(args)...)
+		require.Contains(t, r.Stderr, joinNotes[join])
+		cfg, _, err := config.Parse("site.yaml", []byte(r.Stdout), nil)
+		require.NoError(t, err)
+		require.EqualValues(t, join, cfg.P2P.Join)
+	}
+}
+
 func TestConfigInit_RejectsBadFlags(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	file := filepath.Join(t.TempDir(), "site.yaml")
-	for _, flag := range []string{"--masters=2", "--masters=0", "--name=My Home", "--vip=nas", "--vip=127.0.0.1"} {
+	for _, flag := range []string{"--masters=2", "--masters=0", "--name=My Home", "--join=open", "--vip=nas", "--vip=127.0.0.1"} {
 		require.Equal(t, api.ExitUsage, clitest.Run(t, "", "config", "init", flag, "--out", file).Code, flag)
 		require.NoFileExists(t, file)
 	}

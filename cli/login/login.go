@@ -90,7 +90,8 @@ func (l *Login) Pin(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	if l.Confirm != nil {
-		fmt.Fprintln(l.Command.ErrOrStderr(), "These machines will get the site's secrets. Check that all of them are yours.")
+		fmt.Fprintln(l.Command.ErrOrStderr(), "These machines have joined the site, and have its secrets. "+
+			"Check that all of them are yours.\nA serial number can be forged. The ID on a machine's screen cannot.")
 		if proceed, err := l.Confirm.Ask(l.Command); !proceed {
 			return false, err
 		}
@@ -135,14 +136,14 @@ func (l *Login) notFormedError(contact client.Contact) error {
 }
 
 func (l *Login) printMachines(nodes []api.Node) error {
-	header := []string{"NODE", "LAN-IP", "SERIAL", "NEW"}
+	header := []string{"NODE", "LAN-IP", "SERIAL", "NEW", "ID"}
 	return api.WriteTable(l.Command.OutOrStdout(), header, nodes, func(n api.Node) []string {
 		address := ""
 		if len(n.LANAddresses) > 0 {
 			address = n.LANAddresses[0].String()
 		}
 		isPinned := slices.ContainsFunc(l.Site.Members, func(m api.SiteMember) bool { return m.ID == n.ID })
-		return []string{n.Hostname, address, n.Serial, api.YesNo(!isPinned)}
+		return []string{n.Hostname, address, n.Serial, api.YesNo(!isPinned), n.ID}
 	})
 }
 

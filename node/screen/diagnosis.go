@@ -11,8 +11,8 @@ import (
 type diagnosis struct {
 	state             cell
 	problem, nextStep string
-	// node, code and id are for the support team.
-	node, code, id string
+	// node and code are for the support team.
+	node, code string
 }
 
 const (
@@ -96,9 +96,7 @@ func (s State) lanProblem() diagnosis {
 func (s State) siteProblem() (d diagnosis) {
 	switch verdict := s.Agent.Health.Verdict(); {
 	case s.Agent.Phase == api.PhasePending:
-		d = pending
-		d.id = s.Agent.ID
-		return d
+		return pending
 	case verdict == api.SiteHealthy:
 		return diagnosis{}
 	case verdict == api.SiteUpdating:

@@ -80,13 +80,14 @@ func (s State) Render() string {
 	row("Affects", cell{text: d.node})
 	row("Next step", cell{text: d.nextStep})
 	row("Code", cell{text: d.code})
-	row("ID", cell{text: d.id})
 	b.WriteByte('\n')
 	row("Site", cell{text: cmp.Or(s.Site, "unknown")})
 	row("Name", cell{text: cmp.Or(s.Name, "unknown")})
 	row("Serial", cell{text: cmp.Or(s.Serial, "none")})
+	if s.Agent != nil { // `muster login` and `muster node approve` show it too
+		row("ID", cell{text: s.Agent.ID})
+	}
 	row("Version", cell{text: cmp.Or(s.Version, "unknown")})
-	b.WriteByte('\n')
 	if s.Network.IsStarted {
 		row("Link", s.Network.linkCell())
 		row("Address", s.Network.addressCell())

@@ -53,8 +53,8 @@ Code       NodeUnreachable/NodeNotSeen
 Site       berlin
 Name       till-1
 Serial     PF3XK9T2
+ID         12D3KooW
 Version    v1
-
 Link       OK (eth0; eth1 not connected)
 Address    192.0.2.7
 Gateway    OK (192.0.2.1)

@@ -45,7 +45,19 @@ func (c *Commands) planChange(s *site.Snapshot, req api.ChangeRequest) (api.Chan
 		}
 	}
 	change.Effects = changeEffects(change, s.State.Policy.Kubernetes)
+	if req.Action != roles.RequestReplace {
+		change.Effects = append(change.Effects, c.describeHeirs(s, id)...)
+	}
 	return change, nil
+}
+
+// describeHeirs warns of the members that may take the place of a removed one. Any machine with the token can be one.
+func (c *Commands) describeHeirs(s *site.Snapshot, id roles.NodeID) (all []string) {
+	for _, heir := range s.State.Heirs(id) {
+		all = append(all, fmt.Sprintf("%s claims to be the same machine as %s, and takes over its name and its row in the "+
+			"table of nodes; check that your machine's screen shows the ID %s", c.NodeName(heir), c.NodeName(id), heir))
+	}
+	return all
 }
 
 // checkLeaveWiped reports a leave as still running until the node has wiped its cluster data. Once it is done, the user

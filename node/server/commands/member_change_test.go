@@ -39,3 +39,16 @@ func TestIsReplaced_DetectsDemotionOrNewGeneration(t *testing.T) {
 		require.Equal(t, c.done, isReplaced(c.change, c.since), c.what)
 	}
 }
+
+func TestChangeMember_NamesMachineThatWouldInheritRow(t *testing.T) {
+	s := newConfigSite(t, "a")
+	impostor := s.newNode("a")
+	s.set(roles.MemberKey(s.worker.id), roles.Member{ID: s.worker.id, Hostname: "n1", Serial: "S1", MACs: "01"})
+	s.set(roles.MemberKey(impostor.id), roles.Member{ID: impostor.id, Hostname: "n2", Serial: "S1", MACs: "02"})
+	now := s.snapshot(s.master)
+	now.State.Table = roles.NodeTable{"nuc3": {Serial: "S1", Role: roles.Master}}
+	now.State.Rows = map[roles.NodeID]string{s.worker.id: "nuc3"}
+	change, err := s.master.planChange(now, api.ChangeRequest{Action: roles.RequestRemove, Node: string(s.worker.id)})
+	require.NoError(t, err)
+	require.Contains(t, change.Effects[len(change.Effects)-1], string(impostor.id))
+}

@@ -47,6 +47,7 @@ func (c *Commands) Revoke(ctx context.Context, r api.RevokeRequest) (api.RevokeR
 			"one at a time, and only while the other masters are healthy. A master accepts the old token until it "+
 			"has restarted; run `muster why` on a master to see its progress.")
 	}
+	out.Notes = append(out.Notes, c.describeHeirs(s, site.NodeID(id))...)
 	if !r.Confirm {
 		return out, nil
 	}
