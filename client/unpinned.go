@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/roles"
 )
 
 var errUnpinned = errors.New("the node has joined since your last login, so it gets no secrets from this computer")
@@ -54,4 +55,40 @@ func (c *Connection) connectReported(ctx context.Context, site api.Site, notFoun
 		return fmt.Errorf("%w on %.64s: it does not confirm that it is a member of this site", api.ErrNoAgent, c.node)
 	}
 	return nil
+}
+
+// UnpinnedWarning returns a warning if a pinned master has reported masters that are not pinned, or "". This computer
+// would lose the site with its pinned masters. A fleet's commands report that themselves.
+func (p *ClientPool) UnpinnedWarning() string {
+	site, err := p.config.Site(p.site)
+	if err != nil || p.config.IsFleet() {
+		return ""
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	entry, isConnected := p.entries[""]
+	if !isConnected {
+		return ""
+	}
+	names := slices.Concat(entry.connection.unpinnedMasters(site), entry.connection.masterConn.unpinnedMasters(site))
+	if len(names) == 0 {
+		return ""
+	}
+	slices.Sort(names)
+	return fmt.Sprintf("this computer does not use the masters that have joined since your last login (%.200s). "+
+		"Run `%s` to confirm them.", roles.JoinNames(slices.Compact(names)), p.config.AcceptCommand(p.site))
+}
+
+// unpinnedMasters returns the names of the masters that the last answer of a pinned master has, and site lacks.
+func (c *Connection) unpinnedMasters(site api.Site) (names []string) {
+	if !c.mu.TryLock() { // an abandoned request may still be dialling
+		return nil
+	}
+	defer c.mu.Unlock()
+	for _, m := range Without(c.answer.file, site.Revoked...).Members {
+		if m.Master && !isMember(site, m.ID) && c.answer.standing(site) >= standingNoQuorum {
+			names = append(names, m.Hostname)
+		}
+	}
+	return names
 }

@@ -3,6 +3,7 @@ package client
 import (
 	"errors"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -100,4 +101,26 @@ func TestConnection_FollowsRenamedNodes(t *testing.T) {
 func makeFleet(t *testing.T, cfg Config) {
 	t.Helper()
 	require.NoError(t, cfg.WriteFile(InventoryFile, []byte("name\nberlin\n"), 0o600))
+}
+
+func TestUnpinnedWarning_NamesMasterAndPinsNothing(t *testing.T) {
+	t.Parallel()
+	for _, isMaster := range []bool{true, false} {
+		site := testSite()
+		site.Members = []api.SiteMember{{ID: kiosk2, Hostname: "new", Master: isMaster}}
+		site.Members = []api.SiteMember{startMaster(t, masterSummary(0, true), site)}
+		cfg := Config{Dir: t.TempDir()}
+		require.NoError(t, cfg.SaveSite(site))
+		pool := cfg.ClientPool("berlin")
+		defer pool.Close()
+		require.Empty(t, pool.UnpinnedWarning())
+
+		_, err := api.Call(t.Context(), pool.Client(""), api.GetSummary, nil)
+		require.NoError(t, err)
+		warning := pool.UnpinnedWarning()
+		require.Equal(t, isMaster, strings.Contains(warning, "(new). Run `muster --site berlin login`"), warning)
+		saved, err := cfg.Site("berlin")
+		require.NoError(t, err)
+		require.Len(t, saved.Members, 1)
+	}
 }

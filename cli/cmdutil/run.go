@@ -48,6 +48,9 @@ func Execute(ctx context.Context, root *cobra.Command) error {
 	}
 	err := root.ExecuteContext(context.WithValue(ctx, sitePoolKey{}, &w))
 	if w.pool != nil {
+		if warning := w.pool.UnpinnedWarning(); warning != "" {
+			Warnf(root, "%s", sanitize.Line(warning))
+		}
 		w.pool.Close()
 	}
 	return err

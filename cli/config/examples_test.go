@@ -23,6 +23,7 @@ import (
 const (
 	examplesDir      = "../../docs/examples"
 	tokenPlaceholder = "REPLACE_WITH_TOKEN"
+	adminKey         = "12D3KooWD3eckifWpRn9wQpMG9R9hX3sD158z7EqHWmweQAJU5SA"
 )
 
 func TestConfigValidate_AcceptsDocumentedExamples(t *testing.T) {
@@ -62,6 +63,7 @@ func TestConfigValidate_AcceptsExamplesOfK3sGuide(t *testing.T) {
 	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(string(guide), -1)
 	require.NotEmpty(t, blocks)
 	site := "p2p: {masters: 3, minimum_nodes: 3, network_token: " + clitest.NewToken(t) + "}\n" +
+		"p2p.users: [{name: anna, role: admin, key: " + adminKey + "}]\n" +
 		exampleKeys(t).Replace("users: [{name: ops, groups: [admin], ssh_authorized_keys: [REPLACE_WITH_SSH_KEY]}]\n"+
 			`cosign-key: "-----BEGIN PUBLIC KEY-----\nREPLACE_WITH_COSIGN_KEY\n-----END PUBLIC KEY-----"`)
 
@@ -95,6 +97,7 @@ func exampleKeys(t *testing.T) *strings.Replacer {
 
 	return strings.NewReplacer(
 		"REPLACE_WITH_SSH_KEY", strings.TrimSpace(string(ssh.MarshalAuthorizedKey(sshKey))),
+		"REPLACE_WITH_ADMIN_KEY", adminKey,
 		"REPLACE_WITH_COSIGN_KEY", base64.StdEncoding.EncodeToString(cosignKey),
 		"REPLACE_WITH_CA_CERTIFICATE", base64.StdEncoding.EncodeToString(ca),
 		"REPLACE_WITH_WITNESS", "witness1-"+witnessField+"@192.0.2.9:4849",

@@ -2,11 +2,13 @@ package config
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/roles"
 )
 
 func newValidateCommand() *cobra.Command {
@@ -93,8 +95,16 @@ func validateFile(c *cobra.Command, name string) error {
 	if inSite := cfg.P2P.NetworkToken != ""; inSite && cfg.K3s.Enabled && !cfg.UsesMesh() {
 		fmt.Fprintf(c.ErrOrStderr(), "warning: %s: %s\n", name, offMeshWarning)
 	}
+	isAdmin := func(u config.RemoteUser) bool { return u.Role == string(roles.LevelAdmin) }
+	if inSite := cfg.P2P.NetworkToken != ""; inSite && !slices.ContainsFunc(cfg.P2P.Users, isAdmin) {
+		fmt.Fprintf(c.ErrOrStderr(), "warning: %s: %s\n", name, noAdminWarning)
+	}
 	return cmdutil.PrintOutcomes(c.OutOrStdout(), name+": valid", cfg)
 }
+
+// noAdminWarning is not one of the loader's warnings, because a running site may have an admin whom a command added.
+const noAdminWarning = "p2p.users names no admin, so only root on a master can manage a new site. " +
+	"Add the key that `muster login` prints"
 
 // offMeshWarning describes the risk of running Kubernetes outside the VPN: K3s signs a server certificate for any
 // address that an agent names (its ServingKubeletCert). It is not one of the loader's warnings, because a running site

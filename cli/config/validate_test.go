@@ -24,6 +24,21 @@ func TestConfigValidate_WarnsWhenKubernetesIsOffTheMesh(t *testing.T) {
 	}
 }
 
+func TestConfigValidate_WarnsOfSiteWithoutAdmin(t *testing.T) {
+	const user = "p2p.users: [{name: anna, key: " + adminKey + ", role: "
+	token := "p2p.network_token: " + clitest.NewToken(t) + "\n"
+	for settings, warns := range map[string]bool{
+		token:                     true,
+		token + user + "viewer}]": true,
+		token + user + "admin}]":  false,
+		"k3s.enabled: true":       false, // a machine without a site
+	} {
+		r := clitest.Run(t, "#cloud-config\n"+settings+"\n", "config", "validate", "-")
+		require.Equal(t, api.ExitOK, r.Code, r.Stderr)
+		require.Equal(t, warns, strings.Contains(r.Stderr, noAdminWarning), settings)
+	}
+}
+
 func TestConfigValidate_AcceptsValidAndRejectsInvalid(t *testing.T) {
 	good := "#cloud-config\np2p:\n  network_token: " + clitest.NewToken(t) + "\n"
 	r := clitest.Run(t, good, "config", "validate", "-")

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleetutil"
 	"github.com/muster-edge/muster/client"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/p2p/address"
 )
 
@@ -26,7 +28,8 @@ func NewCommand() *cobra.Command {
 		Long: `Find the site whose cloud-config is FILE (- for standard input), and wait until it
 has formed. Once you confirm its machines, they are pinned: only they get secrets
 from this computer. Then add a context to your kubeconfig, and make it current.
-FILE may be encrypted with SOPS.
+FILE may be encrypted with SOPS. If the site does not know this computer's key,
+print the command that an admin must run, and wait for that.
 
 Repeat the command to pin machines that have joined since. With --site, that needs
 no FILE. After a recovery, add --replace, which also confirms the recovery for the
@@ -78,7 +81,7 @@ func printUserKey(c *cobra.Command, clientConfig client.Config) error {
 	}
 	return cmdutil.Printf(c, `The key of this machine is %s.
 
-If you created the site's file here, run:
+If you have the site's file, run:
 
   muster login site.yaml
 
@@ -103,6 +106,7 @@ func loginWithFile(l *Login, file, name string) error {
 	isConfig := err != nil && (bytes.Contains(text, []byte("#cloud-config")) || bytes.Contains(text, []byte("network_token")))
 	if isConfig {
 		site, err = client.SiteOfConfig(file, text)
+		l.IsUnlisted = !listsOwnKey(l.Config, file, text)
 	}
 	if err != nil {
 		return cmdutil.UsageError(err)
@@ -130,6 +134,14 @@ func loginWithFile(l *Login, file, name string) error {
 	}
 	fleetutil.SendSites(l.Command, l.Config, site.Name)
 	return confirmLogin(l.Command, site.Name)
+}
+
+// listsOwnKey reports whether p2p.users has this computer's key. Other steps of the login report the errors.
+func listsOwnKey(clientConfig client.Config, file string, text []byte) bool {
+	key, keyErr := clientConfig.Key()
+	cfg, _, err := config.Parse(file, text, nil)
+	return keyErr == nil && err == nil &&
+		slices.ContainsFunc(cfg.P2P.Users, func(u config.RemoteUser) bool { return u.Key == key.ID().String() })
 }
 
 func runLogin(l *Login) error {

@@ -41,6 +41,8 @@ type Login struct {
 	Site api.Site
 	// Addresses replace mDNS. Each is HOST:PORT.
 	Addresses []string
+	// IsUnlisted is set if the site's cloud-config does not list this computer's key.
+	IsUnlisted bool
 	// Replace accepts a site that no pinned master confirms.
 	Replace bool
 	// Confirm is nil if the caller has created the machines itself.
@@ -108,8 +110,8 @@ func (l *Login) master(contact client.Contact) (client.Claim, error) {
 		return master, err
 	}
 	return master, cmdutil.RefusedError(fmt.Errorf("%w: no master from your last login confirms these machines. If you "+
-		"have reinstalled or recovered the site, run `muster login` with its file and --replace. Otherwise somebody "+
-		"else has its token", client.ErrConflict))
+		"have reinstalled or recovered the site, or those masters are lost, run `muster login` with its file and "+
+		"--replace. Otherwise somebody else has its token", client.ErrConflict))
 }
 
 // countJoined counts the responding machines to which master has given a role.
@@ -126,6 +128,13 @@ func (l *Login) notFormedError(contact client.Contact) error {
 	switch {
 	case len(contact.Claims) > 0:
 		return fmt.Errorf("waiting for the site to form (machines found: %d)", len(contact.Claims))
+	case contact.HasUnproved && l.IsUnlisted:
+		key, err := l.Config.Key()
+		if err != nil {
+			return err
+		}
+		return fmt.Errorf("the site does not know this computer's key. Waiting for an admin to run "+
+			"`muster user add %s --name %s --role admin`", key.ID(), cmdutil.LocalUserName())
 	case contact.HasUnproved:
 		return errors.New("a machine responds, but it is still starting, has another token, or does not know this " +
 			"computer's key (see `muster login`)")

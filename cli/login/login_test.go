@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,6 +12,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/cli/clitest"
+	"github.com/muster-edge/muster/client"
 )
 
 func TestPoll_SlowsDownEvenIfErrorChanges(t *testing.T) {
@@ -41,4 +45,19 @@ func TestPoll_EndsAtTimeout(t *testing.T) {
 		require.ErrorIs(t, err, errKubernetesStarting)
 		assert.Equal(t, l.Timeout, time.Since(l.started))
 	})
+}
+
+func TestNotFormedError_PrintsAdminsCommandForUnlistedKey(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	file := []byte(clitest.Run(t, "", "config", "init").Stdout)
+	first, err := client.DefaultConfig()
+	require.NoError(t, err)
+	for cfg, isSecond := range map[client.Config]bool{first: false, {Dir: t.TempDir()}: true} {
+		key, err := cfg.Key()
+		require.NoError(t, err)
+		l := Login{Config: cfg, IsUnlisted: !listsOwnKey(cfg, "site.yaml", file)}
+		text := l.notFormedError(client.Contact{HasUnproved: true}).Error()
+		assert.Equal(t, isSecond, strings.Contains(text, "`muster user add "+key.ID().String()+" --name "), text)
+		assert.NotContains(t, l.notFormedError(client.Contact{}).Error(), "user add", "no machine has responded")
+	}
 }

@@ -44,8 +44,8 @@ func newAddCommand() *cobra.Command {
 		Use: "add ID --name NAME", Args: cobra.ExactArgs(1),
 		Short: "Add a user, or update a user's role (on a master)",
 		Long: `Add a user, or update a user's role. ID is the key that ` + "`muster login`" + `
-prints on the user's laptop. The output is a site file without secrets; pass it
-to ` + "`muster login FILE`" + ` on that laptop.`,
+prints on the user's laptop. The output is a site file without secrets. Unless that
+laptop has the site's cloud-config, pass it to ` + "`muster login FILE`" + ` there.`,
 		Example: "  muster user add 12D3KooW… --name anna --role viewer > berlin.json",
 	}
 	c.Flags().StringVar(&req.Name, "name", "", "`NAME` of the user (required)")
@@ -69,7 +69,7 @@ to ` + "`muster login FILE`" + ` on that laptop.`,
 			return err
 		}
 		fmt.Fprintf(c.ErrOrStderr(),
-			"%s has the %s role. Pass the site file below to `muster login FILE` on the laptop.\n",
+			"%s has the %s role. A laptop without the site's cloud-config needs the site file below for `muster login FILE`.\n",
 			req.Name, req.Role)
 		return api.WriteJSON(c.OutOrStdout(), site)
 	}

@@ -2,6 +2,8 @@
 p2p:
   network_token: REPLACE_WITH_TOKEN   # muster token generate
   disable_dht: true                   # do not look for peers on the Internet
+  users:                              # muster login prints the key of a computer
+    - {name: anna, role: admin, key: REPLACE_WITH_ADMIN_KEY}
 
 # Install only OS images that this key has signed.
 cosign-key: |

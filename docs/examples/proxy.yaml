@@ -2,6 +2,8 @@
 p2p:
   network_token: REPLACE_WITH_TOKEN   # muster token generate
   disable_dht: true                   # the mesh does not use the proxy
+  users:                              # muster login prints the key of a computer
+    - {name: anna, role: admin, key: REPLACE_WITH_ADMIN_KEY}
 
 # Trusted by Muster, K3s and containerd.
 ca_certs:

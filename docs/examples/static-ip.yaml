@@ -2,6 +2,8 @@
 p2p:
   network_token: REPLACE_WITH_TOKEN   # muster token generate
   lan: 192.168.1.0/24                 # with several NICs, use the one in this network
+  users:                              # muster login prints the key of a computer
+    - {name: anna, role: admin, key: REPLACE_WITH_ADMIN_KEY}
 
 # Every machine gets all files, and uses the one that matches its MAC address.
 # A number below 80 overrides the image's DHCP default.

@@ -194,6 +194,9 @@ func (p *Plan) planPolicy() error {
 		if p.changes("p2p.masters", current.MasterCount(), next.MasterCount()) {
 			p.Policy["master_nodes"] = next.AdditionalMasters
 		}
+		if next.MasterCount() > current.MasterCount() && !p.file.IsFromFleet {
+			p.warnf("a computer uses only the machines that it has pinned. Run `muster login` again on each, once all have joined")
+		}
 		if next.HA && !current.HA { // K3s cannot return from etcd to SQLite
 			p.Policy["ha"] = true
 			p.describe("p2p.auto.ha.enable", "the datastore moves from SQLite to etcd, which cannot be undone")
