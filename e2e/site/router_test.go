@@ -10,7 +10,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/lab"
 )
 
 // The test follows "Change the router" and "Change the subnet" in docs/guides/networking.md. The lab has no
@@ -46,6 +48,17 @@ func TestLongStaticAddresses_MoveToAnotherRouterAndSubnet(t *testing.T) {
 		config.Extra = map[string]any{"stages": map[string]any{"kairos-agent.bootstrap": steps}}
 		return config.yaml(t)
 	}
+	// The master's own reboot ends `config apply` there.
+	waitDone := func(output string) {
+		t.Helper()
+		s.eventually(readyTimeout, "the configuration is done, after: "+output, func() error {
+			status, err := lab.Call(t.Context(), s.Lab, master, api.GetConfig, nil)
+			if err == nil && status.State != api.ConfigurationDone {
+				err = fmt.Errorf("it is %+v", status)
+			}
+			return err
+		})
+	}
 	requireGateway := func(want netip.Addr) {
 		t.Helper()
 		s.waitReady(formTimeout)
@@ -66,24 +79,23 @@ func TestLongStaticAddresses_MoveToAnotherRouterAndSubnet(t *testing.T) {
 
 	t.Log("the canary waits while the old router is off, and the new one is not on yet")
 	text := static(newRouter, oldAddresses)
-	var applyErr error
 	var applying sync.WaitGroup
 	t.Cleanup(applying.Wait)
-	applying.Go(func() { out, applyErr = s.applyConfig(master, text) })
+	applying.Go(func() { out, _ = s.applyConfig(master, text) })
 	s.waitCondition(formTimeout, worker, condition.RouterLost, newRouter.String())
 	s.ipOnSwitch("address", "delete", oldRouter.String()+"/16", "dev", "lan0")
 	s.waitCondition(3*time.Minute, worker, condition.RouterOutage)
 	s.ipOnSwitch("address", "add", newRouter.String()+"/16", "dev", "lan0")
 	applying.Wait()
-	require.NoError(t, applyErr, out)
+	waitDone(out)
 	requireGateway(newRouter)
 
 	t.Log("the nodes move to another subnet in two steps")
 	s.ipOnSwitch("address", "add", routerOfNewSubnet.String()+"/24", "dev", "lan0")
-	out, err = s.applyConfig(master, static(newRouter, oldAddresses, newAddresses))
-	require.NoError(t, err, out)
-	out, err = s.applyConfig(master, static(routerOfNewSubnet, newAddresses))
-	require.NoError(t, err, out)
+	out, _ = s.applyConfig(master, static(newRouter, oldAddresses, newAddresses))
+	waitDone(out)
+	out, _ = s.applyConfig(master, static(routerOfNewSubnet, newAddresses))
+	waitDone(out)
 	s.ipOnSwitch("address", "delete", newRouter.String()+"/16", "dev", "lan0")
 	requireGateway(routerOfNewSubnet)
 	for _, name := range s.names() {
