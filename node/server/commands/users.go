@@ -162,7 +162,8 @@ func removalOf(id roles.NodeID, user roles.User) override {
 	return override{
 		Override: roles.Override{
 			Key: roles.OverrideUser, User: id, IsRemoval: true, Text: "removed user " + user.Name,
-			Advice: fmt.Sprintf("To record that, delete the entry with the key %s.", id),
+			// A search of `muster user list` for the key must find nothing.
+			Advice: "To record that, delete the user's entry.",
 		},
 		isInFile: func(file *config.Config) bool {
 			_, isListed := settings.ConfiguredUsers(file.P2P.Users)[id]
