@@ -41,7 +41,7 @@ func (r *rule) conclude(c cluster, trial rollout.Trial, suspect rollout.Suspect,
 	case f.verdict != works:
 		return condition.Condition{}
 	case suspect.IsLocal && !worksOnNode:
-		return inconclusive("it works again, but none of its pods runs on that node")
+		return inconclusive("it worked again, but only on other nodes")
 	case r.timer("working", nil).elapsed < max(suspect.RecoveryTime, settleTime):
 		return condition.Condition{}
 	}
