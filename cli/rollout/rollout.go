@@ -46,7 +46,7 @@ If it fails its health check, the previous application is restored.`,
 		Short: "Resume a paused or halted rollout, or one paused node (on a master)",
 	}, api.RolloutResume)
 	resume.Flags().Bool("skip-gates", false,
-		"end no pause, but let the current change skip upgrade.wait_for and failing restart hooks (admins only)")
+		"end no pause, but let the current change skip upgrade.wait_for, failing restart hooks and workloads that do not recover (admins only)")
 	undo := rolloutChangeCommand(&cobra.Command{
 		Use: "undo", Args: cobra.NoArgs,
 		Short: "Return to the previous release and its values (on a master)",
