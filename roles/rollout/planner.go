@@ -29,6 +29,7 @@ func Next(s Input) []Decision {
 	if p.IsReleaseDue() && p.hasNoRelease() {
 		p.decide(p.StartRelease(Image{}))
 	}
+	p.planRemainingRelease()
 	p.planValues()
 	p.concludeExperiment()
 	// A decision can invalidate an earlier lease: a rollback stops the machines that have not begun. So iterate to a

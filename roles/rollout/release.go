@@ -146,6 +146,34 @@ func (s Input) RemainingRelease() (release Image, values string) {
 	return Image{Digest: application.Bundle, Version: application.Version, Source: application.Source}, values
 }
 
+// planRemainingRelease starts the release that an undo has left, if a node has never had it. An undo only takes nodes off the
+// target, so a new machine would otherwise keep its first image.
+func (p *planner) planRemainingRelease() {
+	if !p.State.Withdrawn || p.Release == "" || p.IsReleaseDue() || Status(p.Input).Phase != PhaseDone {
+		return
+	}
+	release, _ := p.RemainingRelease()
+	runsRelease := func(m *Machine) bool { return release.Matches(m.Running.Digest) }
+	lacksRelease := func(m *Machine) bool {
+		_, isSupported := release.ForPlatform(m.Platform)
+		canUpgrade := m.Alive && m.Running.Digest != "" && isSupported && !p.isHeld(m.ID)
+		return canUpgrade && !runsRelease(m) && !p.runsTarget(m)
+	}
+	if slices.ContainsFunc(p.masters(), runsRelease) && slices.ContainsFunc(p.Machines, lacksRelease) {
+		p.decide(RestartRelease{})
+	}
+}
+
+// RestartRelease makes the configuration's release due again; see [Input.IsReleaseDue]. The planner issues it.
+type RestartRelease struct{}
+
+func (RestartRelease) apply(s *State) { delete(s.OriginRevisions, OriginCloudConfig) }
+
+// Describe implements [Decision].
+func (RestartRelease) Describe(func(string) string) string {
+	return "a node lacks the release to which the site has returned, so that release starts again"
+}
+
 // ReleaseStatus returns the state of the configuration's release, and the conditions that explain it.
 func (s Input) ReleaseStatus() (ReleaseState, condition.List) {
 	switch {

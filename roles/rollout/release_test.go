@@ -98,3 +98,25 @@ func TestNext_RestartsK3sOutsideWindowOnlyOnBrokenNode(t *testing.T) {
 	m.Configuration.NeedsRepair = true
 	require.Equal(t, []Decision{GrantLease{ID: "w1", Subject: m.Request.Subject}}, Next(s.Input))
 }
+
+func TestUndo_StartsRemainingReleaseForANewMachine(t *testing.T) {
+	image := func(version string) Image { return Image{Digest: version, Version: version, K3s: lateK3s(33)} }
+	s := newSimulation(1, 1, image("v1"))
+	for _, version := range []string{"v2", "v3"} {
+		s.Release = version
+		s.commit(s.StartRelease(image(version)))
+		s.run(60)
+	}
+	s.Release = "v2"
+	s.commit(Withdraw{}, s.KeepTarget())
+	s.run(60)
+	require.Equal(t, []string{"v2", "v2"}, s.versions())
+	require.False(t, s.IsReleaseDue(), "every node has it")
+
+	s.add("w2", false, image("v1"))
+	s.tick()
+	require.True(t, s.IsReleaseDue())
+	s.commit(s.StartRelease(image("v2")))
+	s.run(60)
+	require.Equal(t, []string{"v2", "v2", "v2"}, s.versions())
+}
