@@ -85,8 +85,8 @@ func (r Response) HasOwnCause() bool {
 	return code == condition.ServiceCertificateInvalid || code == condition.ProbeRefused || code == condition.ServiceWithoutPods
 }
 
-// requestDeadline is how long a request that worked before a change may fail.
-const requestDeadline = time.Minute
+// RequestDeadline is how long a request that worked before a change may fail.
+const RequestDeadline = time.Minute
 
 // FailureTimer is the time for which a request has failed, less the time for which it has succeeded since. One success
 // does not reset it, because that may come from the replicas that still work.
@@ -97,8 +97,8 @@ func (t *FailureTimer) Advance(hasFailed bool, elapsed time.Duration) bool {
 	if !hasFailed {
 		elapsed = -elapsed
 	}
-	*t = min(max(0, *t+FailureTimer(elapsed)), FailureTimer(requestDeadline))
-	return hasFailed && time.Duration(*t) >= requestDeadline
+	*t = min(max(0, *t+FailureTimer(elapsed)), FailureTimer(RequestDeadline))
+	return hasFailed && time.Duration(*t) >= RequestDeadline
 }
 
 // Evidence holds the recent results of one probe. It is safe for concurrent use.

@@ -149,14 +149,16 @@ func (s Input) RemainingRelease() (release Image, values string) {
 // planRemainingRelease starts the release that an undo has left, if a node has never had it. An undo only takes nodes off the
 // target, so a new machine would otherwise keep its first image.
 func (p *planner) planRemainingRelease() {
-	if !p.State.Withdrawn || p.Release == "" || p.IsReleaseDue() || Status(p.Input).Phase != PhaseDone {
+	hasRemainingRelease := p.State.Withdrawn && p.Release != "" && !p.IsReleaseDue()
+	if !hasRemainingRelease || Status(p.Input).Phase != PhaseDone {
 		return
 	}
 	release, _ := p.RemainingRelease()
 	runsRelease := func(m *Machine) bool { return release.Matches(m.Running.Digest) }
 	lacksRelease := func(m *Machine) bool {
 		_, isSupported := release.ForPlatform(m.Platform)
-		canUpgrade := m.Alive && m.Running.Digest != "" && isSupported && !p.isHeld(m.ID)
+		canRunRelease := m.Running.Digest != "" && isSupported
+		canUpgrade := canRunRelease && m.Alive && !p.isHeld(m.ID)
 		return canUpgrade && !runsRelease(m) && !p.runsTarget(m)
 	}
 	if slices.ContainsFunc(p.masters(), runsRelease) && slices.ContainsFunc(p.Machines, lacksRelease) {

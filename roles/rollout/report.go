@@ -41,7 +41,7 @@ const (
 )
 
 func (s Step) isInProgress() bool {
-	return s == Waiting || s == Draining || s == Restarting || s == Soaking
+	return slices.Contains([]Step{Waiting, Draining, Restarting, Soaking}, s)
 }
 
 // Report is the user-facing status of a rollout.

@@ -1,7 +1,8 @@
 package rollout
 
 import (
-	"hash/crc32"
+	"crypto/sha256"
+	"encoding/binary"
 	"maps"
 	"slices"
 
@@ -39,7 +40,10 @@ func (m Members) has(key uint32) bool {
 // WasOnline reports whether the node with this ID was online when the trial began.
 func (t Trial) WasOnline(id string) bool { return slices.Contains(t.Online, nodeKey(id)) }
 
-func nodeKey(id string) uint32 { return crc32.ChecksumIEEE([]byte(id)) }
+func nodeKey(id string) uint32 {
+	sum := sha256.Sum256([]byte(id))
+	return binary.BigEndian.Uint32(sum[:])
+}
 
 // Assessment is what the coordinator concludes from the cluster's workloads. The zero value holds nothing up.
 type Assessment struct {
@@ -171,7 +175,8 @@ func (r restart) workloadWait() condition.Condition {
 	subject, trial := r.trialSubject(), r.State.Trial
 	isNewChange := subject.Kind == KindConfiguration && trial.Kind == KindUpgrade && r.ConfigurationPending
 	canBeAssessed := r.Workloads.Wait.Code != condition.WorkloadsUnreadable
-	if subject.IsZero() || (isNewChange && trial.IsStalled && canBeAssessed) {
+	endsWait := isNewChange && trial.IsStalled && canBeAssessed
+	if subject.IsZero() || endsWait {
 		return condition.Condition{}
 	}
 	return r.Workloads.Wait

@@ -166,7 +166,9 @@ func TestTrial_NewChangeEndsStalledWait(t *testing.T) {
 	ofImage := func(s *simulation) { s.commit(Start{Target: Image{Digest: "v3", Version: "v3", K3s: lateK3s(33)}}) }
 	ofConfiguration := func(s *simulation) { s.Configuration, s.ConfigurationPending = s.Configuration+"c", true }
 	for _, changes := range [][2]func(*simulation){
-		{ofImage, ofConfiguration}, {ofConfiguration, ofImage}, {ofConfiguration, ofConfiguration},
+		{ofImage, ofConfiguration},
+		{ofConfiguration, ofImage},
+		{ofConfiguration, ofConfiguration},
 		{func(s *simulation) { s.commit(Start{Target: v2}) }, ofImage},
 	} {
 		s := trialSite(1, 2, Image{})

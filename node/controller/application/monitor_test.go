@@ -190,7 +190,7 @@ func TestTrial_EndsAfterAMinuteOnlyIfTheRequestWorkedBefore(t *testing.T) {
 				r.run(5 * time.Second)
 			}
 			r.portProblem = condition.ServiceFailing.New("service", "till", "error", "500")
-			r.run(requestDeadline - 5*time.Second)
+			r.run(health.RequestDeadline - 5*time.Second)
 			require.Zero(t, r.state().Reason)
 			r.run(time.Minute)
 			require.Equal(t, workedBefore, !r.state().Reason.IsZero())

@@ -76,7 +76,8 @@ func stateOf(in rollout.Input, trial rollout.Trial, m *rollout.Machine) nodeStat
 	_, isHeld := in.State.Holds[m.ID]
 	hasProvedItLongAgo := trial.IsLate && lease.Fence == 0 && m.ID != trial.LastNode
 	hasChange := in.HasChange(trial, m) && !hasProvedItLongAgo
-	hasReturned := m.Alive && m.HealthyFor > 0 && (hasChange || m.CompletedFence == lease.Fence)
+	isHealthy := m.Alive && m.HealthyFor > 0
+	hasReturned := isHealthy && (hasChange || m.CompletedFence == lease.Fence)
 	switch {
 	case !m.Alive && isHeld:
 		return nodeLeftOut

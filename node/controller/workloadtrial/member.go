@@ -72,7 +72,8 @@ func (r *rule) judgeWorkload(c cluster, w workloads.Workload, pods []pod, before
 	var failsWithoutChange bool
 	for _, p := range pods {
 		isDaemonOnChangedNode := w.Kind == "DaemonSet" && p.node.state == nodeChanged // the node may have been offline before
-		isProblem := p.state >= podCannotPull || (p.state >= podSettling && (needsEveryPod || isDaemonOnChangedNode))
+		isNeeded := needsEveryPod || isDaemonOnChangedNode
+		isProblem := p.state >= podCannotPull || (p.state >= podSettling && isNeeded)
 		if !isProblem {
 			continue
 		}
@@ -84,6 +85,7 @@ func (r *rule) judgeWorkload(c cluster, w workloads.Workload, pods []pod, before
 			worstFailed = worse(worstFailed, p)
 		}
 	}
+	hasAllNodes := !c.hasLease && c.lost == ""
 	mayBlameChange := c.changed != "" && !failsWithoutChange
 	switch {
 	case worstFailed.state != podLeftOut && mayBlameChange:
@@ -100,7 +102,7 @@ func (r *rule) judgeWorkload(c cluster, w workloads.Workload, pods []pod, before
 		return f
 	case isShort && len(pods) < w.Wanted:
 		f.reason = fmt.Sprintf("%d of its %d pods exist", len(pods), w.Wanted)
-	case isReplacedByChange && w.NotReady != "" && !c.hasLease && c.lost == "":
+	case isReplacedByChange && w.NotReady != "" && hasAllNodes:
 		f.reason = w.NotReady
 	default:
 		return f
@@ -221,7 +223,8 @@ func lastWorkingNode(w workloads.Workload, pods []pod) (id string, replica pod) 
 	}
 	i := slices.IndexFunc(pods, func(p pod) bool { return p.state >= podCannotPull && p.node.id != last.id })
 	isUpdateStuck := w.Kind == "Deployment" && w.IsUpdating
-	if i < 0 || last.state != nodeUnchanged || w.Kind == "DaemonSet" || isUpdateStuck {
+	needsNoProtection := w.Kind == "DaemonSet" || isUpdateStuck
+	if i < 0 || last.state != nodeUnchanged || needsNoProtection {
 		return "", pod{}
 	}
 	return last.id, pods[i]

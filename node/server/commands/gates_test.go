@@ -65,10 +65,9 @@ func TestGates_ApplyAgainToTheNextConfiguration(t *testing.T) {
 
 // After a stall no node has a lease, and each has applied the configuration.
 func TestConfiguration_IsNotDoneWhileAWorkloadHoldsItUp(t *testing.T) {
-	inGatedShop(t, func(s *shop) {
-		s.apply(false, till("v1", "old"))
-		s.requireState(api.ConfigurationDone)
+	inOpenShop(t, func(s *shop) {
 		snapshot := *s.Snapshot()
+		require.Equal(s.t, api.ConfigurationDone, configurationOf(&snapshot).State)
 		snapshot.RolloutState.Trial = rollout.Trial{Subject: rollout.Configuration(snapshot.Configuration.TargetRevision().ID())}
 		require.Equal(s.t, api.ConfigurationProgressing, configurationOf(&snapshot).State)
 	})
