@@ -18,8 +18,15 @@ import (
 )
 
 func TestPairing_DeliversToMatchingMachine(t *testing.T) {
-	lan := &fakeLAN{}
-	machines := []*testMachine{lan.start(t, nil), lan.start(t, nil), lan.start(t, nil)}
+	var lan *fakeLAN
+	var machines []*testMachine
+	// Once in about a thousand runs, another machine draws the same first word, and rightly gets an attempt.
+	for isAmbiguous := true; isAmbiguous; {
+		lan = &fakeLAN{}
+		machines = []*testMachine{lan.start(t, nil), lan.start(t, nil), lan.start(t, nil)}
+		word := machines[1].code[0]
+		isAmbiguous = word == machines[0].code[0] || word == machines[2].code[0]
+	}
 	addr, err := lan.pair(t, machines[1].code)
 	require.NoError(t, err)
 	require.Equal(t, "127.0.0.1", addr)
