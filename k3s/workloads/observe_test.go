@@ -122,7 +122,7 @@ func padded(b *testing.B, text string) string {
 	require.NoError(b, json.Unmarshal([]byte(text), &object))
 	var env []any
 	fields, annotations := map[string]any{}, map[string]any{}
-	for i := range 160 {
+	for i := range 170 {
 		name := fmt.Sprintf("SETTING_%03d", i)
 		env = append(env, map[string]any{"name": name, "value": strings.Repeat("v", 20)})
 		fields[`k:{"name":"`+name+`"}`] = map[string]any{"f:name": struct{}{}}
