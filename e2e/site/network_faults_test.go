@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/lab"
 )
@@ -35,7 +36,7 @@ func (s *testSite) waitSeenDead(observer, target string) {
 	})
 }
 
-// isDead reports whether observer lists target as not ready.
+// isDead reports whether observer lists target as unreachable.
 func (s *testSite) isDead(observer, target string) (bool, error) {
 	rows, err := s.ListNodes(s.t.Context(), observer)
 	if err != nil {
@@ -43,7 +44,7 @@ func (s *testSite) isDead(observer, target string) (bool, error) {
 	}
 	for _, row := range rows {
 		if row.ID == s.id(target) {
-			return !row.Ready, nil
+			return row.Phase == api.PhaseUnreachable, nil
 		}
 	}
 	return false, fmt.Errorf("%s does not list %s", observer, target)

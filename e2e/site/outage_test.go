@@ -223,6 +223,16 @@ func (s *testSite) waitConverged(timeout time.Duration, masters int, k3s bool) s
 			if status.Site == "" || status.Site != out.Site || status.Members != len(out.Assignments) || !status.Quorum {
 				return fmt.Errorf("%s: %+v, and another node is of %q", name, status, out.Site)
 			}
+			// The ledger lists a member before gossip has brought its facts.
+			rows, err := s.ListNodes(s.t.Context(), name)
+			if err != nil {
+				return err
+			}
+			for _, row := range rows {
+				if !row.Ready {
+					return fmt.Errorf("%s lists %s as %s", name, row.Hostname, row.Phase)
+				}
+			}
 		}
 		return nil
 	})
