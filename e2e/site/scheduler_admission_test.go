@@ -62,7 +62,8 @@ func TestScheduler_AdmitsSitesByCost(t *testing.T) {
 		{"sites with K3s on an idle host", heavySite, 0.1, nil, 8},
 		{"sites with K3s on a busy host", heavySite, 0.9, nil, 3},
 		{"sites with K3s on a host whose load is unknown", heavySite, 0, fs.ErrNotExist, 3},
-		{"sites without K3s on a busy host", lightSite, 0.9, nil, 24},
+		{"sites without K3s on an idle host", lightSite, 0.1, nil, 24},
+		{"sites without K3s on a busy host", lightSite, 0.9, nil, 10},
 		{"sites that exceed the budget", siteRequest{cost: 5000, duration: time.Minute}, 0, nil, 1},
 	} {
 		_, peak := simulateSites(t, c.cpuUse, c.cpuErr, slices.Repeat([]siteRequest{c.site}, 30))

@@ -29,8 +29,7 @@ const (
 	// budgetPerCore limits the cost of the running sites. It exceeds a core because costs are only estimates, and the
 	// measured load stops the admission first.
 	budgetPerCore = 1200
-	// busyBudgetPerCore applies to sites with K3s while the host is busy. It lets the suite end even if other programs
-	// keep the host busy.
+	// busyBudgetPerCore applies while the host is busy. It lets the suite end even if other programs keep the host busy.
 	busyBudgetPerCore = 500
 	// maxCPUUse is the share of the host's CPU time above which the host is busy. The rest is headroom for the running
 	// sites: a starved node misses its lease renewals and Raft timeouts.
@@ -168,9 +167,7 @@ func (c *cpuScheduler) hasRoom(next *siteRequest, isBusy bool) bool {
 	switch {
 	case len(c.running) == 0:
 		return true
-	case next.k3sServers == 0: // it forms in seconds, and then mostly waits
-		return cost <= budgetPerCore*c.cores
-	case time.Now().Before(c.rampUpEnd):
+	case next.k3sServers > 0 && time.Now().Before(c.rampUpEnd):
 		return false
 	case isBusy:
 		return cost <= busyBudgetPerCore*c.cores
