@@ -1,7 +1,8 @@
 package condition
 
-var skipGates = Advise("To reboot without waiting, for this change only, run %s.",
-	OnMaster.Run("muster rollout resume --skip-gates"))
+var skipGates = OnMaster.Run("muster rollout resume --skip-gates")
+
+var rebootWithoutGates = Advise("To reboot without waiting, for this change only, run %s.", skipGates)
 
 var ignoreBudgets = OnNode.Run("muster node reboot --ignore-budgets").at(subjectNode)
 
@@ -18,12 +19,12 @@ var (
 	RestartAwaitsTiebreaker = define(Definition{
 		Code: "RestartAwaitsTiebreaker", Type: TypeRestartPending, Severity: Pending,
 		Message: "The restart is waiting for the tiebreaker. Without it, writes would stop until this master is back.",
-		Remedy:  skipGates,
+		Remedy:  rebootWithoutGates,
 	})
 	RestartHookFailed = define(Definition{
 		Code: "RestartHookFailed", Type: TypeRestartPending, Severity: Pending,
 		Message: "The reboot is waiting for the restart hook, which failed and is retried every minute: {error}.",
-		Remedy:  skipGates,
+		Remedy:  rebootWithoutGates,
 	})
 	DrainAwaitsBudget = define(Definition{
 		Code: "DrainAwaitsBudget", Type: TypeRestartPending, Severity: Pending,
@@ -77,7 +78,7 @@ var (
 	WaitingForGate = define(Definition{
 		Code: "WaitingForGate", Type: TypeRestartPending, Severity: Pending,
 		Message: "No node reboots until {object} passes upgrade.wait_for: {reason}.",
-		Remedy:  skipGates,
+		Remedy:  rebootWithoutGates,
 	})
 	RebootStalled = define(Definition{
 		Code: "RebootStalled", Type: TypeRestartPending, Severity: Warning, SiteWide: true,

@@ -137,8 +137,6 @@ var (
 	})
 )
 
-var skipWorkloads = OnMaster.Run("muster rollout resume --skip-gates")
-
 // Reasons why a node does not get the restart lease for an upgrade.
 var (
 	WaitingForWorkload = define(Definition{
@@ -148,13 +146,13 @@ var (
 	WorkloadStalled = define(Definition{
 		Code: "WorkloadStalled", Type: TypeRolloutProgressing, Severity: Pending, SiteWide: true,
 		Message: "The change waits until {workload} works as it did before: {reason}.",
-		Remedy:  Advise("Repair it, or run %s to continue without it.", skipWorkloads),
+		Remedy:  Advise("Repair it, or run %s to continue without it.", skipGates),
 	})
 	WorkloadDown = define(Definition{
 		Code: "WorkloadDown", Type: TypeRolloutProgressing, Severity: Warning, SiteWide: true,
 		Message: "The change waits for {workload}, which worked before it and is down: {reason}.",
 		Remedy: Advise("Run %s for the cause, and repair it. The change then continues. To continue without it, run %s.",
-			Anywhere.Run("kubectl events -n {namespace} --types Warning"), skipWorkloads),
+			Anywhere.Run("kubectl events -n {namespace} --types Warning"), skipGates),
 	})
 	WorkloadLacksImage = define(Definition{
 		Code: "WorkloadLacksImage", Type: TypeRolloutProgressing, Severity: Warning, SiteWide: true,
@@ -171,12 +169,12 @@ var (
 	WorkloadsUnreadable = define(Definition{
 		Code: "WorkloadsUnreadable", Type: TypeRolloutProgressing, Severity: Warning, SiteWide: true,
 		Message: "The change waits, because Muster cannot check the cluster's workloads: {reason}.",
-		Remedy:  Advise("Correct that, or run %s to continue without the check.", skipWorkloads),
+		Remedy:  Advise("Correct that, or run %s to continue without the check.", skipGates),
 	})
 	LastReadyPod = define(Definition{
 		Code: "LastReadyPod", Type: TypeRolloutProgressing, Severity: Pending, SiteWide: true,
 		Message: "{@node} does not reboot, because it runs the last ready pod of {workload}, whose other pods do not work: {reason}.",
-		Remedy:  Advise("Repair the workload, or run %s to continue without it.", skipWorkloads),
+		Remedy:  Advise("Repair the workload, or run %s to continue without it.", skipGates),
 	})
 	RestartAwaitsWorkloads = define(Definition{
 		Code: "RestartAwaitsWorkloads", Type: TypeRestartPending, Severity: Pending,
