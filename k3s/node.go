@@ -23,6 +23,11 @@ const CordonAnnotation = "muster/cordoned"
 // Namespace, it exempts all of its workloads and declared requests from the checks.
 const RolloutCheckAnnotation = "muster/rollout-check"
 
+// IsExempt reports whether an object with these annotations has opted out with [RolloutCheckAnnotation].
+func IsExempt(annotations map[string]string) bool {
+	return annotations[RolloutCheckAnnotation] == "false"
+}
+
 // nodeResyncInterval is the time between full reads of the Node. A watch alone misses changes after a snapshot restore,
 // which moves resource versions backwards.
 const nodeResyncInterval = 5 * time.Minute

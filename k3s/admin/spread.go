@@ -31,7 +31,7 @@ func (c *Cluster) Spread(ctx context.Context, onlyDNS bool) (evicted bool, err e
 			kubeapi.Each(ctx, client.Client, "/api/v1/nodes", "", kubeapi.WholeObjects, func(n nodeObject) { nodes = append(nodes, n) }),
 			kubeapi.Each(ctx, client.Client, "/apis/apps/v1/deployments", "", kubeapi.WholeObjects, func(d deployment) {
 				isDNS := d.Namespace == systemNamespace && d.Name == upstream.CoreDNS
-				isSelected := (isDNS || !onlyDNS) && d.Annotations[k3s.RolloutCheckAnnotation] != "false"
+				isSelected := (isDNS || !onlyDNS) && !k3s.IsExempt(d.Annotations)
 				if isSelected && d.replicas() > 1 {
 					d.Annotations, d.ManagedFields = nil, nil // see listTrimmed
 					deployments = append(deployments, d)

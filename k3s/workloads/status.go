@@ -41,7 +41,8 @@ type Object struct {
 	// OwnedPods are those that an operator runs for the object. They are assessed as other objects.
 	OwnedPods []Pod
 
-	// IsWorkload marks the kinds that keep pods running. Wanted is how many they, or an operator's resource, should have.
+	// IsWorkload marks the kinds that keep pods running, in the result of [Observe]. Wanted is how many they, or an
+	// operator's resource, should have.
 	IsWorkload bool
 	Wanted     int
 	// IsUpdating means that some pods of a [Workload] have an earlier template.

@@ -62,12 +62,12 @@ func (o liveObject) workload(kind string) Workload {
 	w := Workload{
 		Object: Object{
 			Kind: kind, Namespace: meta.Namespace, Name: meta.Name, Wanted: max(o.Spec.Replicas, status.DesiredNumberScheduled),
-			IsWorkload: true, IsAddon: meta.Annotations[upstream.AddonAnnotation] != "",
+			IsAddon:    meta.Annotations[upstream.AddonAnnotation] != "",
 			IsUpdating: hasOldReplicas || status.UpdatedNumberScheduled < status.CurrentNumberScheduled,
 			podLabels:  o.Spec.Template.Metadata.Labels,
 		},
 		Available: max(status.AvailableReplicas, status.NumberAvailable),
-		IsExempt:  isExempt(meta),
+		IsExempt:  k3s.IsExempt(meta.Annotations),
 	}
 	// The text of a template may get new defaults in an upgrade of Kubernetes, so use the revision that Kubernetes keeps.
 	// Each kind has one of these, which scaling does not change. The sources are in kubernetes/pkg.
@@ -84,15 +84,11 @@ func (o liveObject) workload(kind string) Workload {
 
 func keyOf(parts ...any) uint32 { return crc32.ChecksumIEEE(fmt.Appendln(nil, parts...)) }
 
-func isExempt(meta metav1.ObjectMeta) bool {
-	return meta.Annotations[k3s.RolloutCheckAnnotation] == "false"
-}
-
 // exemptNamespaces returns the set of namespaces with [k3s.RolloutCheckAnnotation].
 func (s *session) exemptNamespaces(ctx context.Context) (map[string]bool, error) {
 	exempt := map[string]bool{}
 	err := kubeapi.Each(ctx, s.api, "/api/v1/namespaces", "", kubeapi.OnlyMetadata, func(o metav1.PartialObjectMetadata) {
-		if isExempt(o.ObjectMeta) {
+		if k3s.IsExempt(o.Annotations) {
 			exempt[o.Name] = true
 		}
 	})
@@ -146,7 +142,8 @@ func (s *session) withPods(ctx context.Context, all []Workload) ([]Workload, err
 		if owner == nil || endsByItself || p.hasEnded() {
 			return
 		}
-		w := Workload{Object: Object{Kind: owner.Kind, Namespace: p.Metadata.Namespace, Name: owner.Name}, IsExempt: isExempt(p.Metadata)}
+		w := Workload{Object: Object{Kind: owner.Kind, Namespace: p.Metadata.Namespace, Name: owner.Name}}
+		w.IsExempt = k3s.IsExempt(p.Metadata.Annotations)
 		if name := p.deploymentName(owner); name != "" {
 			w.Kind = "Deployment"
 			w.Name = name
@@ -175,7 +172,7 @@ func (s *session) withPods(ctx context.Context, all []Workload) ([]Workload, err
 // pods and no problem, so it must also work if the change brings it.
 func withAddons(all []Workload, objects []Object) []Workload {
 	for _, name := range upstream.Addons {
-		addon := Workload{Object: Object{Kind: "Deployment", Namespace: metav1.NamespaceSystem, Name: name, IsWorkload: true}}
+		addon := Workload{Object: Object{Kind: "Deployment", Namespace: metav1.NamespaceSystem, Name: name}}
 		if i := slices.IndexFunc(all, func(w Workload) bool { return w.String() == addon.String() }); i >= 0 {
 			addon = all[i]
 			all = slices.Delete(all, i, i+1)
