@@ -73,6 +73,9 @@ func (c Condition) Report(names Names) Report {
 	return r
 }
 
+// Clause returns the condition's message without its final full stop, for use in another message.
+func (c Condition) Clause() string { return strings.TrimSuffix(c.Report(nil).Message, ".") }
+
 // quote makes a peer's message one printable line in quotation marks. It replaces backticks, which would present a
 // command, and limits the length, which a template can multiply by repeating a placeholder.
 func quote(message string) string {

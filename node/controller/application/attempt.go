@@ -1,6 +1,7 @@
 package application
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"github.com/muster-edge/muster/internal/backoff"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/k3s/workloads"
+	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -449,7 +451,9 @@ func (c *Controller) observe(ctx context.Context, s *site.Snapshot, charts []cha
 		if err != nil {
 			return o, fmt.Errorf("observe chart %s: %w", chart.Name, err)
 		}
-		distrustStalePods(s, objects)
+		for i, object := range objects {
+			objects[i].NotReady = cmp.Or(checks.DistrustStalePods(s, object.Pods), object.NotReady)
+		}
 		o.charts = append(o.charts, chartState{
 			name: chart.Name, id: chart.ID, objects: objects, timeout: chart.timeout,
 		})

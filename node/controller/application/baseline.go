@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -13,15 +12,9 @@ import (
 	"github.com/muster-edge/muster/bundle/helm"
 	"github.com/muster-edge/muster/internal/netprobe"
 	"github.com/muster-edge/muster/k3s/workloads"
-	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 )
-
-// Requester probes the application as a client; checks.Requester implements it.
-type Requester interface {
-	Send(context.Context, *site.Snapshot, []netprobe.Port) []health.Response
-}
 
 // unanswered returns why one of the ports fails.
 func (c *Controller) unanswered(ctx context.Context, s *site.Snapshot, ports ...netprobe.Port) (problem condition.Condition) {
@@ -151,7 +144,7 @@ func (c *Controller) probePorts(ctx context.Context, s *site.Snapshot, o observa
 			if problem.IsZero() {
 				continue
 			}
-			chart.objects[i].NotReady = reasonOf(problem)
+			chart.objects[i].NotReady = problem.Clause()
 			if isComplete && chart.timeout == 0 && slices.Contains(answered, nameKeyOf(object)) {
 				o.regression = objectProblem(chart.name, chart.objects[i])
 			}
@@ -159,6 +152,3 @@ func (c *Controller) probePorts(ctx context.Context, s *site.Snapshot, o observa
 	}
 	return o
 }
-
-// reasonOf returns a condition's message for use in another.
-func reasonOf(c condition.Condition) string { return strings.TrimSuffix(c.Report(nil).Message, ".") }

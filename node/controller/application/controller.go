@@ -15,6 +15,7 @@ import (
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
@@ -43,7 +44,7 @@ type Controller struct {
 	Quorum interface{ Sync(context.Context) error }
 	// Deadline is how long a chart may take to become ready, unless the bundle sets its timeout.
 	Deadline  time.Duration
-	Requester Requester
+	Requester checks.Sender
 	// Evidence receives every observation of the whole application.
 	Evidence *health.Evidence
 

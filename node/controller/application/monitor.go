@@ -109,24 +109,6 @@ func isReplacingPods(object workloads.Object) bool {
 	return len(others) > 0 && len(others) < len(object.Pods) && !slices.ContainsFunc(others, isUnready)
 }
 
-// distrustStalePods marks the pods as not ready whose status may be from before their node's boot.
-func distrustStalePods(s *site.Snapshot, objects []workloads.Object) {
-	const reason = "its node has not reported on it since it started"
-	isStale := map[string]bool{}
-	for id, name := range s.State.Names {
-		f, _ := s.Facts(id)
-		isStale[name] = f.Kubernetes.StalePods
-	}
-	for i, object := range objects {
-		for j, pod := range object.Pods {
-			if isStale[pod.Node] && pod.NotReady == "" && !pod.Terminating {
-				object.Pods[j].NotReady = reason
-				objects[i].NotReady = reason
-			}
-		}
-	}
-}
-
 // monitor follows an application after its trial. It rolls nothing back.
 func (c *Controller) monitor(ctx context.Context, s *site.Snapshot, o observation) error {
 	a := &c.attempt

@@ -10,10 +10,8 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/bundle"
 	"github.com/muster-edge/muster/k3s/workloads"
-	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
-	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -95,16 +93,6 @@ func TestTrial_FailsIfAPublishedPortStopsAnswering(t *testing.T) {
 		r.requireInstalled("v8")
 		require.True(t, r.state().Outcome().Has(condition.ApplicationRolledBack))
 	})
-}
-
-func TestDistrustStalePods_MarksThePodsOfARebootedNode(t *testing.T) {
-	lan := controllertest.NewLANSite(t)
-	lan.Put(roles.PrefixName+string(lan.Join("n1", roles.Master)), roles.Name{Name: "n1"})
-	lan.Publish("n1", site.Facts{Hostname: "n1", Kubernetes: site.KubernetesFacts{StalePods: true}})
-	objects := []workloads.Object{workload(workloads.Pod{Node: "n1"}), workload(workloads.Pod{Node: "n2"})}
-	distrustStalePods(lan.SnapshotOf("n1"), objects)
-	require.NotEmpty(t, objects[0].NotReady)
-	require.Empty(t, objects[1].NotReady)
 }
 
 func TestTrial_RequiresABrokenWorkloadWhoseImageItChanges(t *testing.T) {

@@ -5,10 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/muster-edge/muster/internal/netprobe"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/workloads"
-	"github.com/muster-edge/muster/node/health"
+	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -30,10 +29,7 @@ type Assessor struct {
 		ObserveWorkloads(context.Context) ([]workloads.Workload, error)
 		ListRequests(context.Context) ([]workloads.Request, error)
 	}
-	// Requester sends the declared requests; checks.Requester implements it.
-	Requester interface {
-		Send(context.Context, *site.Snapshot, []netprobe.Port) []health.Response
-	}
+	Requester checks.Sender
 	// Deadline is how long a pod may take to become ready on a changed node.
 	Deadline time.Duration
 
@@ -114,21 +110,18 @@ func (a *Assessor) observe(
 		declared, o.err = a.Cluster.ListRequests(listing)
 	}
 	by.took = time.Since(by.observedAt)
-	var ports []netprobe.Port
-	for _, r := range declared {
-		ports = append(ports, r.Port)
+	for _, w := range o.workloads {
+		checks.DistrustStalePods(s, w.Pods)
 	}
-	for i, response := range a.Requester.Send(ctx, s, ports) {
-		o.requests = append(o.requests, request{declared[i], response})
-	}
+	o.requests = checks.SendDeclared(ctx, s, a.Requester, declared)
 	return o, true
 }
 
-func bootsOf(s *site.Snapshot, in rollout.Input) map[string]boot {
-	boots := map[string]boot{}
+func bootsOf(s *site.Snapshot, in rollout.Input) map[string]time.Time {
+	boots := map[string]time.Time{}
 	for _, m := range in.Machines {
 		f, _ := s.Facts(roles.NodeID(m.ID))
-		boots[m.ID] = boot{at: f.Kubernetes.AgentStartedAt, hasStalePods: f.Kubernetes.StalePods}
+		boots[m.ID] = f.Kubernetes.AgentStartedAt
 	}
 	return boots
 }

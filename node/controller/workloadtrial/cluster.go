@@ -23,13 +23,7 @@ type node struct {
 	state nodeState
 	// hasLease means that it is being drained or restarting.
 	hasLease bool
-	boot
-}
-
-// boot is what a node reports about its last start.
-type boot struct {
-	at           time.Time // on the node's clock
-	hasStalePods bool
+	bootedAt time.Time // on the node's clock
 }
 
 // cluster is the state of the nodes during a trial.
@@ -46,14 +40,14 @@ type cluster struct {
 }
 
 // newCluster classifies the nodes. boots is by ID.
-func newCluster(in rollout.Input, trial rollout.Trial, boots map[string]boot) cluster {
+func newCluster(in rollout.Input, trial rollout.Trial, boots map[string]time.Time) cluster {
 	c := cluster{nodes: map[string]node{}}
 	remaining := 0
 	for _, m := range in.Machines {
 		state := stateOf(in, trial, m)
 		lease := in.State.Leases[m.ID]
 		isDraining := lease.Fence != 0 && !lease.Started
-		n := node{id: m.ID, state: state, hasLease: isDraining || state == nodeRestarting, boot: boots[m.ID]}
+		n := node{id: m.ID, state: state, hasLease: isDraining || state == nodeRestarting, bootedAt: boots[m.ID]}
 		c.nodes[m.Name] = n
 		c.hasLease = c.hasLease || n.hasLease
 		if state != nodeLeftOut && trial.WasOnline(m.ID) {
@@ -148,9 +142,9 @@ func (c cluster) stateOf(p workloads.Pod, n node) podState {
 		return podLost
 	case p.LacksImage:
 		return podCannotPull
-	case p.Crash.At.After(n.at):
+	case p.Crash.At.After(n.bootedAt):
 		return podCrashing
-	case p.NotReady != "", n.hasStalePods:
+	case p.NotReady != "":
 		return podUnready
 	}
 	return podWorking
@@ -177,7 +171,7 @@ func (p pod) serves() bool {
 
 // problem describes a pod that does not work.
 func (p pod) problem() string {
-	reason := cmp.Or(p.NotReady, "its node has not reported on it since it started")
+	reason := p.NotReady
 	switch p.state {
 	case podSettling:
 		reason = "it has only just become ready"

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -51,7 +52,7 @@ func (r *rule) conclude(c cluster, trial rollout.Trial, suspect rollout.Suspect,
 // find returns the pods of the workload with this key, or those behind the request and the nodes on which they fail it.
 func (o observation) find(c cluster, key uint32) (pods []pod, failingOn []string, isFound bool) {
 	keys := []uint32{key}
-	if i := slices.IndexFunc(o.requests, func(q request) bool { return q.Version == key }); i >= 0 {
+	if i := slices.IndexFunc(o.requests, func(q checks.Exchange) bool { return q.Version == key }); i >= 0 {
 		keys = o.requests[i].Workloads
 		failingOn = o.requests[i].FailingOn
 		isFound = true

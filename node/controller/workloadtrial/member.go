@@ -3,11 +3,10 @@ package workloadtrial
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/muster-edge/muster/k3s/workloads"
-	"github.com/muster-edge/muster/node/health"
+	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -145,14 +144,8 @@ func (r *rule) hasFailed(p pod, isReplacedByChange bool) bool {
 	return keepsCrashing || (p.NotReady != "" && r.timer("unready", p.UID).elapsed >= r.deadline)
 }
 
-// request is a declared request and its outcome.
-type request struct {
-	workloads.Request
-	health.Response
-}
-
 // judgeRequest returns the verdict on a declared request. One whose pods are displaced is left to their workload.
-func (r *rule) judgeRequest(c cluster, q request) finding {
+func (r *rule) judgeRequest(c cluster, q checks.Exchange) finding {
 	f := finding{
 		name: q.Name, namespace: q.Backend.Namespace, isDown: !q.Problem.IsZero(),
 		suspect: rollout.Suspect{Key: q.Version, Node: c.changed},
@@ -163,7 +156,7 @@ func (r *rule) judgeRequest(c cluster, q request) finding {
 	failsWithoutChange := slices.ContainsFunc(failingOn, func(name string) bool { return c.nodes[name].state == nodeUnchanged })
 	if f.isDown {
 		f.verdict = undecided
-		f.reason = strings.TrimSuffix(q.Problem.Report(nil).Message, ".")
+		f.reason = q.Problem.Clause()
 	}
 	switch {
 	case !f.isDown:

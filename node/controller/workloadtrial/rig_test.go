@@ -7,6 +7,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/netprobe"
 	"github.com/muster-edge/muster/k3s/workloads"
+	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -27,7 +28,7 @@ type (
 type rig struct {
 	rule
 	in    rollout.Input
-	boots map[string]boot
+	boots map[string]time.Time
 	err   error
 	now   time.Duration
 
@@ -37,7 +38,7 @@ type rig struct {
 
 // newRig begins the trial with a baseline that maps each key to its working pods.
 func newRig(baseline rollout.Members, prepare ...func(*rig)) *rig {
-	r := &rig{rule: rule{deadline: deadline}, boots: map[string]boot{}, observe: func(since) all { return nil }}
+	r := &rig{rule: rule{deadline: deadline}, boots: map[string]time.Time{}, observe: func(since) all { return nil }}
 	v1, v2 := rollout.Image{Digest: "v1"}, rollout.Image{Digest: "v2"}
 	r.in.State.Target, r.in.State.Staged = v2, true
 	for _, name := range []string{"new", "old", "spare"} {
@@ -68,7 +69,7 @@ func (r *rig) observation() observation {
 	o := observation{workloads: r.observe(r.now), err: r.err, isServing: true, elapsed: step}
 	if r.respond != nil {
 		declared := workloads.Request{Port: netprobe.Port{Name: "Service shop/web"}, Version: requestKey, Workloads: []uint32{1}}
-		o.requests = []request{{declared, r.respond(r.now)}}
+		o.requests = []checks.Exchange{{Request: declared, Response: r.respond(r.now)}}
 	}
 	return o
 }

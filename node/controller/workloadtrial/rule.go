@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s/workloads"
+	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -22,7 +23,7 @@ const (
 // observation is the cluster at one moment.
 type observation struct {
 	workloads []workloads.Workload
-	requests  []request
+	requests  []checks.Exchange
 	// err is why there are none. isServing means that the API server is ready.
 	err       error
 	isServing bool

@@ -48,7 +48,7 @@ func TestRule_JudgesEachWorkloadByItsOwnPods(t *testing.T) {
 			},
 		},
 		"stopped for its node's reboot": {
-			pods: 1, site: func(r *rig) { r.boots["new"] = boot{at: epoch.Add(time.Second)} }, want: outcome{goesOn, settleTime},
+			pods: 1, site: func(r *rig) { r.boots["new"] = epoch.Add(time.Second) }, want: outcome{goesOn, settleTime},
 			workloads: always(deployment(1, workloads.Pod{Node: "new", Restarts: 1, Crash: workloads.Crash{At: epoch, RanFor: time.Hour}})),
 		},
 		"crashing until its database answers": {
