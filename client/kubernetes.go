@@ -261,7 +261,7 @@ func (cfg Config) CheckForward(ctx context.Context, site string, c Credential) e
 	return fmt.Errorf("site %s: no API server responds. %s", site, summary.Conditions[:1].Paragraph())
 }
 
-// reachesServer reports whether a TLS server responds through the forwarder. kubectl judges its certificate.
+// reachesServer reports whether a TLS server responds through the forwarder. kubectl verifies its certificate.
 func (c Credential) reachesServer(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()

@@ -2,6 +2,7 @@ package workloadtrial
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/muster-edge/muster/k3s/workloads"
@@ -110,22 +111,38 @@ type pod struct {
 	node  node
 }
 
+// workload is a workload with the states of its pods.
+type workload struct {
+	workloads.Workload
+
+	pods []pod
+	// isReplaced marks an add-on that the change has applied to all nodes.
+	isReplaced bool
+}
+
 // hasInterchangeablePods reports whether one pod of a workload can stand in for another. Those of a StatefulSet or an
 // operator may be shards or a primary, and are replaced only once they have terminated.
-func hasInterchangeablePods(w workloads.Workload) bool {
+func (w workload) hasInterchangeablePods() bool {
 	return w.Kind == "Deployment" || w.Kind == "ReplicaSet" || w.Kind == "DaemonSet"
 }
 
-// classify returns a workload's pods. It omits a terminating one, unless its node delays its replacement.
-func (c cluster) classify(w workloads.Workload) (pods []pod) {
-	for _, p := range w.Pods {
-		n := c.nodes[p.Node]
-		isAway := n.hasLease || n.state == nodeLost || n.state == nodeLeftOut
-		if !p.Terminating || (isAway && !hasInterchangeablePods(w)) {
-			pods = append(pods, pod{Pod: p, state: c.stateOf(p, n), node: n})
+// serves reports whether one of its pods gets requests now.
+func (w workload) serves() bool { return slices.ContainsFunc(w.pods, pod.serves) }
+
+// classify gives each pod its state. It omits a terminating one, unless its node delays its replacement.
+func (c cluster) classify(observed []workloads.Workload) (all []workload) {
+	for _, o := range observed {
+		w := workload{Workload: o, isReplaced: o.IsAddon && c.hasNewAddons}
+		for _, p := range o.Pods {
+			n := c.nodes[p.Node]
+			isAway := n.hasLease || n.state == nodeLost || n.state == nodeLeftOut
+			if !p.Terminating || (isAway && !w.hasInterchangeablePods()) {
+				w.pods = append(w.pods, pod{Pod: p, state: c.stateOf(p, n), node: n})
+			}
 		}
+		all = append(all, w)
 	}
-	return pods
+	return all
 }
 
 func (c cluster) stateOf(p workloads.Pod, n node) podState {
@@ -185,12 +202,17 @@ func (p pod) problem() string {
 	return "pod " + p.Name + ": " + reason
 }
 
-// count returns the number of pods in a state.
-func count(pods []pod, state podState) (n int) {
-	for _, p := range pods {
+// count returns the number of its pods in a state.
+func (w workload) count(state podState) (n int) {
+	for _, p := range w.pods {
 		if p.state == state {
 			n++
 		}
 	}
 	return n
+}
+
+// worst returns the first pod with the highest state. pods must not be empty.
+func worst(pods []pod) pod {
+	return slices.MaxFunc(pods, func(a, b pod) int { return cmp.Compare(a.state, b.state) })
 }

@@ -23,11 +23,12 @@ func (r *rule) conclude(c cluster, trial rollout.Trial, suspect rollout.Suspect,
 		return condition.Condition{}
 	}
 	c.hasNewAddons = true // the rollback has replaced them too
+	all := c.classify(o.workloads)
 	var f finding
-	if findings := r.judge(c, trial, o); len(findings) > 0 {
-		f = findings[0]
+	if findings := r.assessMembers(c, trial, all, o.requests); len(findings) > 0 {
+		f = findings[0] // it is used only while no node has a lease, and then the suspect's is the only one
 	}
-	pods, failingOn, isFound := o.find(c, suspect.Key)
+	pods, failingOn, isFound := find(all, o.requests, suspect.Key)
 	hasFault := f.pod.state >= podCannotPull || len(failingOn) > 0
 	worksOnNode := slices.ContainsFunc(pods, func(p pod) bool { return p.node.id == suspect.Node && p.state == podWorking })
 	switch {
@@ -50,16 +51,16 @@ func (r *rule) conclude(c cluster, trial rollout.Trial, suspect rollout.Suspect,
 }
 
 // find returns the pods of the workload with this key, or those behind the request and the nodes on which they fail it.
-func (o observation) find(c cluster, key uint32) (pods []pod, failingOn []string, isFound bool) {
+func find(all []workload, requests []checks.Exchange, key uint32) (pods []pod, failingOn []string, isFound bool) {
 	keys := []uint32{key}
-	if i := slices.IndexFunc(o.requests, func(q checks.Exchange) bool { return q.Version == key }); i >= 0 {
-		keys = o.requests[i].Workloads
-		failingOn = o.requests[i].FailingOn
+	if i := slices.IndexFunc(requests, func(q checks.Exchange) bool { return q.Version == key }); i >= 0 {
+		keys = requests[i].Workloads
+		failingOn = requests[i].FailingOn
 		isFound = true
 	}
-	for _, w := range o.workloads {
+	for _, w := range all {
 		if slices.Contains(keys, w.Version) && w.Wanted > 0 {
-			pods = append(pods, c.classify(w)...)
+			pods = append(pods, w.pods...)
 			isFound = true
 		}
 	}

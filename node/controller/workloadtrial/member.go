@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -42,82 +41,98 @@ type finding struct {
 	suspect rollout.Suspect
 }
 
-// judgeDisplacement reports whether a workload is down because a node is drained or restarting.
-func judgeDisplacement(w workloads.Workload, pods []pod) (_ finding, isDisplaced bool) {
-	i := slices.IndexFunc(pods, func(p pod) bool { return p.state == podDisplaced })
-	if i < 0 || slices.ContainsFunc(pods, pod.serves) {
+// displacement reports whether a workload is down because a node is drained or restarting.
+func (w workload) displacement() (_ finding, isDisplaced bool) {
+	i := slices.IndexFunc(w.pods, func(p pod) bool { return p.state == podDisplaced })
+	if i < 0 || w.serves() {
 		return finding{}, false
 	}
-	return finding{name: w.String(), suspect: rollout.Suspect{Key: w.Version}}.withPod(displaced, pods[i]), true
+	return finding{name: w.String(), suspect: rollout.Suspect{Key: w.Version}}.withPod(displaced, w.pods[i]), true
 }
 
-// judgeWorkload returns the verdict on a member that is not displaced. before is its entry in the baseline.
-func (r *rule) judgeWorkload(c cluster, w workloads.Workload, pods []pod, before int) finding {
-	for i, p := range pods {
+// evidence is what one pod of a member says about the change.
+type evidence int
+
+const (
+	noProblem          evidence = iota // it works, or its workload can do without it
+	inDoubt                            // it does not work, but has not failed
+	failsWithChange                    // it has failed where the change applies
+	failsWithoutChange                 // it crashes or is unready on an unchanged node
+)
+
+// evidenceOf classifies a pod. isShort means that fewer pods of its workload work than in the baseline.
+func (r *rule) evidenceOf(w workload, p pod, isShort bool) evidence {
+	hasChange := p.node.state == nodeChanged || p.Node == "" || w.isReplaced
+	switch {
+	case p.state < podSettling:
+		return noProblem
+	case p.state < podCannotPull && !isShort && !w.requires(p): // one that an autoscaler has added may be slow, or fit nowhere
+		return noProblem
+	case hasChange && r.hasFailed(w, p):
+		return failsWithChange
+	case !hasChange && (p.state == podCrashing || p.state == podUnready):
+		return failsWithoutChange
+	}
+	return inDoubt
+}
+
+// requires reports whether a pod must work even if as many others do as in the baseline.
+func (w workload) requires(p pod) bool {
+	isDaemonOnChangedNode := w.Kind == "DaemonSet" && p.node.state == nodeChanged // the node may have been offline before
+	return isDaemonOnChangedNode || (w.isReplaced && w.IsUpdating)
+}
+
+// assessWorkload returns the verdict on a member that is not displaced. before is its entry in the baseline.
+func (r *rule) assessWorkload(c cluster, w workload, before int) finding {
+	w.pods = slices.Clone(w.pods) // only this verdict waits for pods to settle
+	for i, p := range w.pods {
 		if p.state == podWorking && p.node.state == nodeChanged && r.timer("ready", p.UID).elapsed < settleTime {
-			pods[i].state = podSettling
+			w.pods[i].state = podSettling
 		}
 	}
+	isShort := w.count(podWorking) < before
+	pods := map[evidence][]pod{}
+	for _, p := range w.pods {
+		e := r.evidenceOf(w, p, isShort)
+		pods[e] = append(pods[e], p)
+	}
+	problems := slices.Concat(pods[failsWithChange], pods[failsWithoutChange], pods[inDoubt])
+	hasAllNodes := !c.hasLease && c.lost == ""
+
 	f := finding{
-		name: w.String(), namespace: w.Namespace, isDown: !slices.ContainsFunc(pods, pod.serves),
+		name: w.String(), namespace: w.Namespace, isDown: !w.serves(),
 		suspect: rollout.Suspect{Key: w.Version, Pods: before, Node: c.changed},
 	}
-
-	// A pod that an autoscaler has added may take its time, or fit nowhere. It must not crash.
-	isShort := count(pods, podWorking) < before
-	isReplacedByChange := w.IsAddon && c.hasNewAddons
-	needsEveryPod := isShort || (isReplacedByChange && w.IsUpdating)
-	var worst, worstFailed pod
-	var failsWithoutChange bool
-	for _, p := range pods {
-		isDaemonOnChangedNode := w.Kind == "DaemonSet" && p.node.state == nodeChanged // the node may have been offline before
-		isNeeded := needsEveryPod || isDaemonOnChangedNode
-		isProblem := p.state >= podCannotPull || (p.state >= podSettling && isNeeded)
-		if !isProblem {
-			continue
-		}
-		worst = worse(worst, p)
-		hasChange := p.node.state == nodeChanged || p.Node == "" || isReplacedByChange
-		if !hasChange {
-			failsWithoutChange = failsWithoutChange || p.state == podCrashing || p.state == podUnready
-		} else if r.hasFailed(p, isReplacedByChange) {
-			worstFailed = worse(worstFailed, p)
-		}
-	}
-	hasAllNodes := !c.hasLease && c.lost == ""
-	mayBlameChange := c.changed != "" && !failsWithoutChange
 	switch {
-	case worstFailed.state != podLeftOut && mayBlameChange:
-		if f.suspect.IsLocal = worstFailed.node.state == nodeChanged && !isReplacedByChange; f.suspect.IsLocal {
-			f.suspect.Node = worstFailed.node.id
-		}
-		if worstFailed.state == podCrashing {
-			f.suspect.RecoveryTime = worstFailed.Crash.RecoveryTime()
-		}
-		return f.withPod(failed, worstFailed)
-	case worst.state != podLeftOut:
-		return f.withPod(undecided, worst)
-	case count(pods, podDisplaced) > 0: // a StatefulSet creates no further pod until that one is ready
+	case len(pods[failsWithChange]) > 0 && len(pods[failsWithoutChange]) == 0 && c.changed != "":
+		return f.withFailedPod(w, worst(pods[failsWithChange]))
+	case len(problems) > 0:
+		return f.withPod(undecided, worst(problems))
+	case w.count(podDisplaced) > 0: // a StatefulSet creates no further pod until that one is ready
 		return f
-	case isShort && len(pods) < w.Wanted:
-		f.reason = fmt.Sprintf("%d of its %d pods exist", len(pods), w.Wanted)
-	case isReplacedByChange && w.NotReady != "" && hasAllNodes:
+	case isShort && len(w.pods) < w.Wanted:
+		f.reason = fmt.Sprintf("%d of its %d pods exist", len(w.pods), w.Wanted)
+	case w.isReplaced && w.NotReady != "" && hasAllNodes:
 		f.reason = w.NotReady
 	default:
 		return f
 	}
 	f.verdict = undecided
-	if r.timer("incomplete", w.Version).elapsed >= r.deadline && mayBlameChange {
+	if r.timer("incomplete", w.Version).elapsed >= r.deadline && c.changed != "" {
 		f.verdict = failed
 	}
 	return f
 }
 
-func worse(a, b pod) pod {
-	if b.state > a.state {
-		return b
+func (f finding) withFailedPod(w workload, p pod) finding {
+	if p.node.state == nodeChanged && !w.isReplaced {
+		f.suspect.IsLocal = true
+		f.suspect.Node = p.node.id
 	}
-	return a
+	if p.state == podCrashing {
+		f.suspect.RecoveryTime = p.Crash.RecoveryTime()
+	}
+	return f.withPod(failed, p)
 }
 
 func (f finding) withPod(v verdict, p pod) finding {
@@ -129,8 +144,8 @@ func (f finding) withPod(v verdict, p pod) finding {
 
 // hasFailed reports whether a pod keeps crashing, or has been unready for the deadline. A failed pull says nothing about
 // the node, so it counts only if the change has chosen the pod's image.
-func (r *rule) hasFailed(p pod, isReplacedByChange bool) bool {
-	if p.state == podLost || (p.state == podCannotPull && !isReplacedByChange) {
+func (r *rule) hasFailed(w workload, p pod) bool {
+	if p.state == podLost || (p.state == podCannotPull && !w.isReplaced) {
 		return false
 	}
 	keepsCrashing := false
@@ -144,8 +159,8 @@ func (r *rule) hasFailed(p pod, isReplacedByChange bool) bool {
 	return keepsCrashing || (p.NotReady != "" && r.timer("unready", p.UID).elapsed >= r.deadline)
 }
 
-// judgeRequest returns the verdict on a declared request. One whose pods are displaced is left to their workload.
-func (r *rule) judgeRequest(c cluster, q checks.Exchange) finding {
+// assessRequest returns the verdict on a declared request. One whose pods are displaced is left to their workload.
+func (r *rule) assessRequest(c cluster, q checks.Exchange) finding {
 	f := finding{
 		name: q.Name, namespace: q.Backend.Namespace, isDown: !q.Problem.IsZero(),
 		suspect: rollout.Suspect{Key: q.Version, Node: c.changed},
@@ -184,8 +199,8 @@ func (r *rule) judgeRequest(c cluster, q checks.Exchange) finding {
 }
 
 // workingPods returns how many pods of a workload work, and whether it belongs in a baseline that is recorded now.
-func workingPods(w workloads.Workload, pods []pod) (working int, isMember bool) {
-	for _, p := range pods {
+func (w workload) workingPods() (working int, isMember bool) {
+	for _, p := range w.pods {
 		switch {
 		case p.state == podWorking, p.state == podCrashing && p.serves() && p.Crash.IsIsolated():
 			working++
@@ -203,9 +218,9 @@ func workingPods(w workloads.Workload, pods []pod) (working int, isMember bool) 
 // lastWorkingNode returns the ID of the only node with working pods of a workload, if that node has yet to make the change
 // and a replica on another node crashes or cannot pull. The pods of a DaemonSet do not replace each other, and a
 // Deployment whose update is stuck recreates a pod from the template that works.
-func lastWorkingNode(w workloads.Workload, pods []pod) (id string, replica pod) {
+func (w workload) lastWorkingNode() (id string, replica pod) {
 	var last node
-	for _, p := range pods {
+	for _, p := range w.pods {
 		if p.state != podWorking {
 			continue
 		}
@@ -214,11 +229,11 @@ func lastWorkingNode(w workloads.Workload, pods []pod) (id string, replica pod) 
 		}
 		last = p.node
 	}
-	i := slices.IndexFunc(pods, func(p pod) bool { return p.state >= podCannotPull && p.node.id != last.id })
+	i := slices.IndexFunc(w.pods, func(p pod) bool { return p.state >= podCannotPull && p.node.id != last.id })
 	isUpdateStuck := w.Kind == "Deployment" && w.IsUpdating
 	needsNoProtection := w.Kind == "DaemonSet" || isUpdateStuck
 	if i < 0 || last.state != nodeUnchanged || needsNoProtection {
 		return "", pod{}
 	}
-	return last.id, pods[i]
+	return last.id, w.pods[i]
 }

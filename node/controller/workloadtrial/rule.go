@@ -83,15 +83,16 @@ func (r *rule) timer(state string, subject any) *timer {
 // leaves the baseline once it would stall the change.
 func (r *rule) assess(c cluster, trial rollout.Trial, o observation, skipsGates bool) rollout.Assessment {
 	r.begin(o)
+	all := c.classify(o.workloads)
 	if !c.hasLease && o.err == nil {
 		r.served = map[string]bool{}
-		for _, w := range o.workloads {
-			r.served[w.String()] = slices.ContainsFunc(c.classify(w), pod.serves)
+		for _, w := range all {
+			r.served[w.String()] = w.serves()
 		}
 	}
-	a := rollout.Assessment{Working: baselineOf(c, o)}
+	a := rollout.Assessment{Working: baselineOf(all, o.requests)}
 	if !skipsGates {
-		a.LastPods = lastPods(c, o)
+		a.LastPods = lastPods(all)
 	}
 	if o.err == nil && trial.Baseline == nil && len(a.Working) > rollout.MaxWorkloads {
 		o.err = fmt.Errorf("it can watch %d, and the cluster has %d; exempt some namespaces", rollout.MaxWorkloads, len(a.Working))
@@ -103,13 +104,13 @@ func (r *rule) assess(c cluster, trial rollout.Trial, o observation, skipsGates 
 	case o.err != nil:
 		return r.awaitAnswer(o, skipsGates)
 	case trial.Baseline == nil:
-		a.Wait = r.awaitStartingPods(c, o, a.Working)
+		a.Wait = r.awaitStartingPods(all, a.Working)
 		return a
 	}
 
 	var first finding
 	var waited time.Duration
-	for _, f := range r.judge(c, trial, o) {
+	for _, f := range r.assessMembers(c, trial, all, o.requests) {
 		elapsed := r.timer("waiting", f.suspect.Key).elapsed
 		if skipsGates && f.verdict == undecided && elapsed >= stallTime {
 			a.Skipped = append(a.Skipped, f.suspect.Key)
@@ -130,7 +131,7 @@ func (r *rule) assess(c cluster, trial rollout.Trial, o observation, skipsGates 
 		a.Failure = condition.WorkloadBroken.New("workload", first.name, "node", first.suspect.Node, "reason", first.reason)
 		a.Suspect = first.suspect
 	case waited < stallTime:
-	case r.lacksDistinctPod(c, o): // if the member depends on that pod, each further drain would stop it again
+	case r.lacksDistinctPod(all): // if the member depends on that pod, each further drain would stop it again
 		a.AwaitsRestart = true
 	default:
 		a.Wait = first.stall(c)
@@ -139,32 +140,31 @@ func (r *rule) assess(c cluster, trial rollout.Trial, o observation, skipsGates 
 	return a
 }
 
-// judge returns the findings for the members of the baseline that do not work.
-func (r *rule) judge(c cluster, trial rollout.Trial, o observation) (all []finding) {
-	for _, w := range o.workloads {
-		pods := c.classify(w)
+// assessMembers returns the findings for the members of the baseline that do not work, and for the displaced workloads.
+func (r *rule) assessMembers(c cluster, trial rollout.Trial, all []workload, requests []checks.Exchange) (found []finding) {
+	for _, w := range all {
 		before, isMember := trial.Baseline[w.Version]
 		// Members may depend on a workload outside the baseline. A wait for them would end the drain, again and again.
-		if f, isDisplaced := judgeDisplacement(w, pods); isDisplaced && (isMember || r.hasServed(w)) {
-			all = append(all, f)
+		if f, isDisplaced := w.displacement(); isDisplaced && (isMember || r.hasServed(w)) {
+			found = append(found, f)
 		} else if isMember && !w.IsExempt {
-			all = append(all, r.judgeWorkload(c, w, pods, before))
+			found = append(found, r.assessWorkload(c, w, before))
 		}
 	}
-	for _, q := range o.requests {
+	for _, q := range requests {
 		if _, isMember := trial.Baseline[q.Version]; isMember {
-			all = append(all, r.judgeRequest(c, q))
+			found = append(found, r.assessRequest(c, q))
 		}
 	}
-	return slices.DeleteFunc(all, func(f finding) bool { return f.verdict == works })
+	return slices.DeleteFunc(found, func(f finding) bool { return f.verdict == works })
 }
 
-func (r *rule) hasServed(w workloads.Workload) bool { return r.served == nil || r.served[w.String()] }
+func (r *rule) hasServed(w workload) bool { return r.served == nil || r.served[w.String()] }
 
 // lacksDistinctPod reports whether a workload that still serves has a displaced pod for which no other can stand in.
-func (r *rule) lacksDistinctPod(c cluster, o observation) bool {
-	return slices.ContainsFunc(o.workloads, func(w workloads.Workload) bool {
-		return !hasInterchangeablePods(w) && r.hasServed(w) && count(c.classify(w), podDisplaced) > 0
+func (r *rule) lacksDistinctPod(all []workload) bool {
+	return slices.ContainsFunc(all, func(w workload) bool {
+		return !w.hasInterchangeablePods() && r.hasServed(w) && w.count(podDisplaced) > 0
 	})
 }
 
@@ -215,13 +215,13 @@ func (r *rule) awaitAnswer(o observation, skipsGates bool) rollout.Assessment {
 }
 
 // awaitStartingPods waits, for at most startTime, for a workload that may be about to belong in the baseline.
-func (r *rule) awaitStartingPods(c cluster, o observation, baseline rollout.Members) condition.Condition {
+func (r *rule) awaitStartingPods(all []workload, baseline rollout.Members) condition.Condition {
 	if r.timer("beginning", nil).elapsed >= startTime {
 		return condition.Condition{}
 	}
-	for _, w := range o.workloads {
+	for _, w := range all {
 		_, isMember := baseline[w.Version]
-		for _, p := range c.classify(w) {
+		for _, p := range w.pods {
 			if isStarting := p.state == podUnready || (p.state == podCrashing && p.serves()); isStarting && !isMember && !w.IsExempt {
 				return condition.WaitingForWorkload.New("workload", w, "reason", p.problem())
 			}
@@ -231,14 +231,14 @@ func (r *rule) awaitStartingPods(c cluster, o observation, baseline rollout.Memb
 }
 
 // baselineOf returns what works now, as in [rollout.Trial.Baseline].
-func baselineOf(c cluster, o observation) rollout.Members {
+func baselineOf(all []workload, requests []checks.Exchange) rollout.Members {
 	baseline := rollout.Members{}
-	for _, w := range o.workloads {
-		if working, isMember := workingPods(w, c.classify(w)); isMember {
+	for _, w := range all {
+		if working, isMember := w.workingPods(); isMember {
 			baseline[w.Version] = working
 		}
 	}
-	for _, q := range o.requests {
+	for _, q := range requests {
 		if q.Problem.IsZero() && !q.IsUpdating {
 			baseline[q.Version] = 0
 		}
@@ -247,12 +247,12 @@ func baselineOf(c cluster, o observation) rollout.Members {
 }
 
 // lastPods returns [rollout.Assessment.LastPods].
-func lastPods(c cluster, o observation) map[string]condition.Condition {
-	all := map[string]condition.Condition{}
-	for _, w := range o.workloads {
-		if id, replica := lastWorkingNode(w, c.classify(w)); id != "" && !w.IsExempt {
-			all[id] = condition.LastReadyPod.New("workload", w, "node", id, "reason", replica.problem())
+func lastPods(all []workload) map[string]condition.Condition {
+	byNode := map[string]condition.Condition{}
+	for _, w := range all {
+		if id, replica := w.lastWorkingNode(); id != "" && !w.IsExempt {
+			byNode[id] = condition.LastReadyPod.New("workload", w, "node", id, "reason", replica.problem())
 		}
 	}
-	return all
+	return byNode
 }

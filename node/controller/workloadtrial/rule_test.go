@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-func TestRule_JudgesEachWorkloadByItsOwnPods(t *testing.T) {
+func TestRule_AssessesEachWorkloadByItsOwnPods(t *testing.T) {
 	const fourthCrash = 70 * time.Second
 	addon := func(w *workloads.Workload) { w.IsAddon = true }
 	stateful := func(w *workloads.Workload) { w.Kind = "StatefulSet" }
@@ -203,7 +203,7 @@ func TestRule_JudgesEachWorkloadByItsOwnPods(t *testing.T) {
 	}
 }
 
-func TestRule_JudgesARequestLikeAWorkload(t *testing.T) {
+func TestRule_AssessesARequestLikeAWorkload(t *testing.T) {
 	const minute = time.Minute + step // the first failure counts for less than a step
 	expired := condition.ServiceCertificateInvalid.New("service", "web", "error", "expired")
 	for name, tc := range map[string]struct {
