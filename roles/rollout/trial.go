@@ -174,8 +174,9 @@ func (p *planner) beginTrial(r restart) bool {
 func (r restart) workloadWait() condition.Condition {
 	subject, trial := r.trialSubject(), r.State.Trial
 	isNewChange := subject.Kind == KindConfiguration && trial.Kind == KindUpgrade && r.ConfigurationPending
-	canBeAssessed := r.Workloads.Wait.Code != condition.WorkloadsUnreadable
-	endsWait := isNewChange && trial.IsStalled && canBeAssessed
+	isServing := slices.ContainsFunc(r.masters(), func(m *Machine) bool { return m.Alive && m.Serving })
+	lacksBaseline := len(r.Workloads.Working) == 0 && isServing
+	endsWait := isNewChange && trial.IsStalled && !lacksBaseline
 	if subject.IsZero() || endsWait {
 		return condition.Condition{}
 	}

@@ -184,6 +184,19 @@ func TestTrial_NewChangeEndsStalledWait(t *testing.T) {
 	}
 }
 
+func TestTrial_NewConfigurationNeedsABaselineUnlessKubernetesIsDown(t *testing.T) {
+	for _, isServing := range []bool{true, false} {
+		s := trialSite(1, 1, v2)
+		s.tickUntil(t, func() bool { return s.State.Leases["w1"].Started })
+		s.stall(t)
+		s.Workloads.Working = nil // the last observation has failed
+		s.Configuration, s.ConfigurationPending = "c2", true
+		s.machine("m1").Serving = isServing
+		s.machine("w1").Request = RestartRequest{Subject: Configuration("c2")}
+		require.Equal(t, isServing, len(Apply(s.State, Next(s.Input)...).Leases) == 0)
+	}
+}
+
 func TestTrial_DisplacedWorkloadLetsOnlyTheDrainedNodeReboot(t *testing.T) {
 	s := trialSite(1, 2, v2)
 	s.tickUntil(t, s.hasLease("w1"))

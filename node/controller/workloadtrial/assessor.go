@@ -3,6 +3,7 @@ package workloadtrial
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/muster-edge/muster/k3s"
@@ -52,11 +53,13 @@ type observer struct {
 // rollback until it has a conclusion.
 func (a *Assessor) Assess(ctx context.Context, s *site.Snapshot, in rollout.Input) rollout.Assessment {
 	trial, isDue := in.TrialToAssess()
-	// Without an API server no workload is known to work, and the change may be what repairs Kubernetes.
-	if trial.Baseline == nil && !a.K3s.State().Serving {
+	// Without any API server no workload is known to work, and the change may be what repairs Kubernetes.
+	isServing := a.K3s.State().Serving || hasServingMaster(s, in)
+	if trial.Baseline == nil && !isServing {
 		trial = rollout.Trial{}
 	}
 	if o, isNew := a.observe(ctx, s, &a.trial, trial, progressOf(in, isDue)); isNew {
+		o.isServing = isServing
 		a.trial.last = a.trial.assess(newCluster(in, trial, bootsOf(s, in)), trial, o, in.State.SkipsGates)
 	}
 	suspect := in.SuspectToAssess()
@@ -101,7 +104,6 @@ func (a *Assessor) observe(
 	by.observedAt = time.Now()
 	by.progress = progress
 	o.elapsed = min(o.elapsed, 2*quietInterval) // the rest of a longer gap was not observed
-	o.isServing = a.K3s.State().Serving
 
 	listing, cancel := context.WithTimeout(ctx, observationTimeout)
 	defer cancel()
@@ -109,12 +111,23 @@ func (a *Assessor) observe(
 	if o.workloads, o.err = a.Cluster.ObserveWorkloads(listing); o.err == nil {
 		declared, o.err = a.Cluster.ListRequests(listing)
 	}
+	if o.err != nil && !a.K3s.State().Serving {
+		o.err = fmt.Errorf("the coordinator's API server is down: %w", o.err)
+	}
 	by.took = time.Since(by.observedAt)
 	for _, w := range o.workloads {
 		checks.DistrustStalePods(s, w.Pods)
 	}
 	o.requests = checks.SendDeclared(ctx, s, a.Requester, declared)
 	return o, true
+}
+
+// hasServingMaster reads the facts, because [rollout.Machine.Serving] is false for a master that has only just been seen.
+func hasServingMaster(s *site.Snapshot, in rollout.Input) bool {
+	return slices.ContainsFunc(in.Machines, func(m *rollout.Machine) bool {
+		f, _ := s.Facts(roles.NodeID(m.ID))
+		return m.Master && m.Alive && f.Kubernetes.Serving
+	})
 }
 
 func bootsOf(s *site.Snapshot, in rollout.Input) map[string]time.Time {

@@ -24,7 +24,7 @@ const (
 type observation struct {
 	workloads []workloads.Workload
 	requests  []checks.Exchange
-	// err is why there are none. isServing means that the API server is ready.
+	// err is why there are none. isServing means that some master's API server is ready.
 	err       error
 	isServing bool
 	// elapsed is the time since the previous observation.
@@ -199,7 +199,7 @@ func (f finding) stall(c cluster) condition.Condition {
 	return condition.WorkloadDown.New("workload", f.name, "reason", f.reason, "namespace", f.namespace)
 }
 
-// awaitAnswer returns the assessment without an observation. The site's checks report an API server that is down.
+// awaitAnswer returns the assessment without an observation. The site's checks report that all API servers are down.
 func (r *rule) awaitAnswer(o observation, skipsGates bool) rollout.Assessment {
 	a := rollout.Assessment{
 		Wait:      condition.WaitingForWorkload.New("workload", "the cluster's workloads", "reason", o.err),
