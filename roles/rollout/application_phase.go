@@ -36,7 +36,7 @@ func (s *Input) lacksApplication(m *Machine) bool {
 func (s *Input) awaitsApplication(m *Machine) bool {
 	// The timers restart with a new coordinator, but a worker that is known to fail is waited for only once.
 	isKnownToFail := s.State.Staged && !m.ApplicationProblem.IsZero()
-	isExempt := s.isHeld(m.ID) || isKnownToFail || s.applicationStagingAge(m) >= stagingTimeout
+	isExempt := s.IsHeld(m.ID) || isKnownToFail || s.applicationStagingAge(m) >= stagingTimeout
 	return s.lacksApplication(m) && (m.Master || !isExempt)
 }
 

@@ -158,7 +158,7 @@ func (p *planner) planRemainingRelease() {
 	lacksRelease := func(m *Machine) bool {
 		_, isSupported := release.ForPlatform(m.Platform)
 		canRunRelease := m.Running.Digest != "" && isSupported
-		canUpgrade := canRunRelease && m.Alive && !p.isHeld(m.ID)
+		canUpgrade := canRunRelease && m.Alive && !p.IsHeld(m.ID)
 		return canUpgrade && !runsRelease(m) && !p.runsTarget(m)
 	}
 	if slices.ContainsFunc(p.masters(), runsRelease) && slices.ContainsFunc(p.Machines, lacksRelease) {

@@ -72,7 +72,7 @@ func Status(s Input) Report {
 		progress := s.progress(m)
 		report.Machines = append(report.Machines, s.withApplication(m, progress))
 		fetching := progress.Step == Staging && m.Problem.IsZero() // a failing download may never finish
-		if !s.isHeld(m.ID) && (fetching || progress.Step.isInProgress()) {
+		if !s.IsHeld(m.ID) && (fetching || progress.Step.isInProgress()) {
 			anyPending = true
 			mastersPending = mastersPending || m.Master
 		}

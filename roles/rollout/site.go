@@ -177,7 +177,8 @@ func (s *Input) activeHold(id string) (HoldInfo, bool) {
 	return hold, has && hold.appliesAt(s.Now)
 }
 
-func (s *Input) isHeld(id string) bool {
+// IsHeld reports whether the node with this ID has a hold that has not expired.
+func (s *Input) IsHeld(id string) bool {
 	_, held := s.activeHold(id)
 	return held
 }
@@ -191,7 +192,7 @@ func (s *Input) runsTarget(m *Machine) bool { return s.State.Target.Matches(m.Ru
 func (s *Input) isUnavailable(m *Machine) bool {
 	isUnhealthy := m.Alive && m.HealthyFor == 0
 	failsOnTarget := isUnhealthy && s.runsTarget(m) && !s.State.Undo
-	return (s.isLeased(m) || failsOnTarget) && !s.isHeld(m.ID)
+	return (s.isLeased(m) || failsOnTarget) && !s.IsHeld(m.ID)
 }
 
 // anyModel is the model that [Input.isProven] matches with every machine.

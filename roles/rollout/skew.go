@@ -74,7 +74,7 @@ func (s *Input) k3sConflict(m *Machine, target Image) condition.Condition {
 		return condition.TargetLacksMasterArchitecture.New(
 			"image", target.Version, "node", m.ID, "platform", m.Platform, "minor", current.Minor)
 	case m.Running.Digest == "":
-	case s.isHeld(m.ID) && s.State.Staged: // a manual upgrade does not halt a rollout that has begun
+	case s.IsHeld(m.ID) && s.State.Staged: // a manual upgrade does not halt a rollout that has begun
 	case isAhead(m) && slices.ContainsFunc(s.masters(), isAhead): // a worker that is ahead of all masters must go back
 		return k3sDowngrade(current, target.K3s)
 	case m.Master:

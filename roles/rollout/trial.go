@@ -203,7 +203,7 @@ func (r restart) checkTrial() condition.List {
 // awaitOtherLeases waits for the other nodes that hold a lease, unless they are on hold or overdue.
 func (r restart) awaitOtherLeases() condition.List {
 	for _, o := range r.Machines {
-		hasLease := r.isLeased(o) && !r.isHeld(o.ID)
+		hasLease := r.isLeased(o) && !r.IsHeld(o.ID)
 		if o != r.m && hasLease && r.timeInStep(o) < requestedRestartTimeout {
 			return condition.WaitingForReboot.New("node", o.ID).List()
 		}

@@ -177,7 +177,7 @@ func (p *planner) superviseUpgrade(m *Machine, lease Lease) {
 		if hasSoaked := m.HealthyFor >= p.Strategy.Soak && !p.holdsLeases(); hasSoaked || p.State.Undo {
 			p.decide(ReleaseLease{m.ID})
 		}
-	case !p.isHeld(m.ID) && p.timeInStep(m) >= restartTimeout:
+	case !p.IsHeld(m.ID) && p.timeInStep(m) >= restartTimeout:
 		p.halt(m, condition.UpgradeStuck.New("node", m.ID, "image", lease.Version))
 	}
 }

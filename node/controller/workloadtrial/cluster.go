@@ -68,13 +68,12 @@ func newCluster(in rollout.Input, trial rollout.Trial, boots map[string]time.Tim
 
 func stateOf(in rollout.Input, trial rollout.Trial, m *rollout.Machine) nodeState {
 	lease := in.State.Leases[m.ID]
-	_, isHeld := in.State.Holds[m.ID]
 	hasProvedItLongAgo := trial.IsLate && lease.Fence == 0 && m.ID != trial.LastNode
 	hasChange := in.HasChange(trial, m) && !hasProvedItLongAgo
 	isHealthy := m.Alive && m.HealthyFor > 0
 	hasReturned := isHealthy && (hasChange || m.CompletedFence == lease.Fence)
 	switch {
-	case !m.Alive && isHeld:
+	case !m.Alive && in.IsHeld(m.ID):
 		return nodeLeftOut
 	case lease.Started && !hasReturned:
 		return nodeRestarting

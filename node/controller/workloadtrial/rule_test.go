@@ -182,6 +182,14 @@ func TestRule_AssessesEachWorkloadByItsOwnPods(t *testing.T) {
 			pods: 1, workloads: always(deployment(1, readyOn("spare"))), want: outcome{goesOn, 0},
 			site: func(r *rig) { loseSpare(r); r.in.State.Holds = map[string]rollout.HoldInfo{"spare": {}} },
 		},
+		"on a node that is lost, and whose hold has expired": {
+			pods: 1, workloads: always(deployment(1, readyOn("spare"))), want: outcome{waitsForNode, stallTime},
+			site: func(r *rig) {
+				loseSpare(r)
+				r.in.State.Holds = map[string]rollout.HoldInfo{"spare": {Until: epoch}}
+				r.in.Now = epoch.Add(time.Second)
+			},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var prepare []func(*rig)
