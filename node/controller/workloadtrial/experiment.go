@@ -33,7 +33,7 @@ func (r *rule) conclude(c cluster, trial rollout.Trial, suspect rollout.Suspect,
 	worksOnNode := slices.ContainsFunc(pods, func(p pod) bool { return p.node.id == suspect.Node && p.state == podWorking })
 	switch {
 	case !isFound:
-		return inconclusive("its owner has changed or removed it")
+		return inconclusive("its owner has changed, exempted or removed it")
 	case c.changed != "" && (!suspect.IsLocal || c.hasChange(suspect.Node)):
 		return inconclusive("not every node could roll back")
 	case c.hasLease:
@@ -59,7 +59,8 @@ func find(all []workload, requests []checks.Exchange, key uint32) (pods []pod, f
 		isFound = true
 	}
 	for _, w := range all {
-		if slices.Contains(keys, w.Version) && w.Wanted > 0 {
+		isExemptSuspect := w.Version == key && w.IsExempt
+		if slices.Contains(keys, w.Version) && w.Wanted > 0 && !isExemptSuspect {
 			pods = append(pods, w.pods...)
 			isFound = true
 		}

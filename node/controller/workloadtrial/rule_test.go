@@ -339,6 +339,9 @@ func TestConclude_FindsACureOnlyWhereTheWorkloadFailed(t *testing.T) {
 		"it crashes until it is fixed":   {suspect: local, workloads: startsAfter(10*time.Second, crashingOn("new", 0))},
 		"it is unready until it's fixed": {suspect: local, workloads: startsAfter(3*time.Minute, unreadyOn("new"))},
 		"its owner has removed it":       {suspect: local, workloads: always()},
+		"its owner has exempted it": {
+			suspect: whole, workloads: always(with(deployment(1, unschedulable()), func(w *workloads.Workload) { w.IsExempt = true })),
+		},
 		"it crashes late again": {
 			suspect: lateCrash, workloads: func(d since) all { return all{deployment(1, crashingEvery(80*time.Second, "new", d))} },
 		},
