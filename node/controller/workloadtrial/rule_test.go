@@ -162,6 +162,10 @@ func TestRule_AssessesEachWorkloadByItsOwnPods(t *testing.T) {
 		"the answer is unreadable": {
 			site: func(r *rig) { r.err = errors.New("unexpected EOF") }, workloads: always(), want: outcome{waitsForAnswer, stallTime},
 		},
+		"the answer is unreadable, and the gates are skipped": {
+			site:      func(r *rig) { r.err, r.in.State.SkipsGates = errors.New("unexpected EOF"), true },
+			workloads: always(), want: outcome{goesOn, stallTime},
+		},
 
 		"on a node that was offline before": {
 			pods: 2, before: loseSpare, workloads: always(deployment(1, readyOn("old"), unreadyOn("spare"))), want: outcome{goesOn, 0},
