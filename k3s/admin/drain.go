@@ -29,7 +29,8 @@ const (
 // DrainState is what one drain keeps between its steps.
 type DrainState struct {
 	Start time.Time
-	// Patience is how long after Start the drain protects replicas. Then it evicts all remaining pods at once.
+	// Patience is how long after Start the drain protects replicas. Then it evicts all remaining pods at once. With
+	// MustSucceed, it does so only if it can read their Services.
 	Patience time.Duration
 	// CanEvict means that the pods have somewhere to go. Otherwise the drain only cordons the node and checks the budgets.
 	CanEvict bool
@@ -86,7 +87,7 @@ func (c *Cluster) Drain(
 			leaving = append(leaving, p.Name)
 			switch {
 			case p.DeletionTimestamp != nil:
-			case p.isServingReplica() && time.Since(state.Start) < state.Patience:
+			case p.isServingReplica() && (state.isPatient() || state.MustSucceed):
 				replicas = append(replicas, p)
 			default:
 				others = append(others, p)
@@ -102,6 +103,8 @@ func (c *Cluster) Drain(
 	}
 	return leaving, nil
 }
+
+func (s *DrainState) isPatient() bool { return time.Since(s.Start) < s.Patience }
 
 // withoutLastReplicas applies KeepsLastReplicas. A pod with a volume never stays, because the budgets of a storage operator
 // may wait for it.
@@ -170,7 +173,7 @@ func (s *DrainState) choose(replicas []pod, services backends) (spare, unprotect
 		own := services.servicesOf(p)
 		dependents := services.dependents(p)
 		switch {
-		case len(own) == 0:
+		case len(own) == 0, !s.isPatient():
 			unprotected = append(unprotected, p)
 		case slices.ContainsFunc(own, func(service string) bool { return slices.Contains(busy, service) }):
 		case len(dependents) == 0:

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"encoding/json"
+	"fmt"
 	"maps"
 	"net/http"
 	"os"
@@ -15,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/kubeapi"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
@@ -26,6 +28,8 @@ type fakeService struct {
 	protected, stalled bool
 	// unselected leaves the Service without pods.
 	unselected bool
+	// unreadable truncates the list of EndpointSlices.
+	unreadable bool
 	// afterWithdrawal runs once, after a pod has been made unready.
 	afterWithdrawal func()
 	// log lists the writes to pods.
@@ -68,6 +72,9 @@ func (f *fakeService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			}
 		}
 		respond(map[string]any{"items": items})
+	case last == "endpointslices" && f.unreadable:
+		fmt.Fprint(w, `{"items": [`)
+	case last == "readyz":
 	case last == "endpointslices" && f.unselected:
 		respond(map[string]any{"items": items})
 	case last == "endpointslices":
@@ -101,14 +108,20 @@ func (f *fakeService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// drainer returns a function that performs one step of a worker's drain, and returns its writes.
-func (f *fakeService) drainer(state *DrainState) func() []string {
+// worker returns a worker's client of this API server.
+func (f *fakeService) worker() *Cluster {
 	f.other = &fakeNode{t: f.t}
-	state.CanEvict = true
 	c := newTestCluster(f.t, k3s.Agent, f)
 	c.propagationDelay = time.Microsecond
 	require.NoError(f.t, os.MkdirAll(filepath.Dir(c.Root+upstream.KubeProxyKubeconfig), 0o755))
 	require.NoError(f.t, os.Symlink(c.Root+upstream.KubeletKubeconfig, c.Root+upstream.KubeProxyKubeconfig))
+	return c
+}
+
+// drainer returns a function that performs one step of a worker's drain, and returns its writes.
+func (f *fakeService) drainer(state *DrainState) func() []string {
+	state.CanEvict = true
+	c := f.worker()
 	return func() []string {
 		f.log = nil
 		_, err := c.Drain(f.t.Context(), k3s.Agent, "kiosk-7", state)
@@ -162,6 +175,25 @@ func TestDrain_KeepsNeitherSoleNorStatefulReplica(t *testing.T) {
 		f.drainer(&DrainState{Start: time.Now(), Patience: time.Hour, KeepsLastReplicas: true})()
 		require.Empty(t, f.pods, name)
 	}
+}
+
+func TestDrain_KeepsReplicasWhileTheirServicesAreUnreadable(t *testing.T) {
+	f := &fakeService{t: t, unreadable: true, pods: map[string]*fakeReplica{
+		"a": {node: "kiosk-7", ready: true}, "b": {node: "kiosk-7", ready: true},
+	}}
+	state := &DrainState{Start: time.Now().Add(-time.Hour), Patience: time.Minute, CanEvict: true, MustSucceed: true}
+	_, err := f.worker().Drain(t.Context(), k3s.Agent, "kiosk-7", state)
+	require.Error(t, err)
+	require.NotErrorIs(t, err, kubeapi.ErrNotReady)
+	require.Empty(t, f.log)
+
+	state.MustSucceed = false
+	require.Equal(t, []string{"evict a", "evict b"}, f.drainer(state)(), "a rollback goes ahead")
+
+	state.MustSucceed = true
+	f.unreadable = false
+	f.pods["c"] = &fakeReplica{node: "kiosk-7", ready: true}
+	require.Equal(t, []string{"evict c"}, f.drainer(state)(), "the patience has ended")
 }
 
 func TestDrain_ProtectsServiceWithinLimits(t *testing.T) {
