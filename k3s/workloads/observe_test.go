@@ -103,6 +103,28 @@ func TestObserveWorkloads_GroupsPodsByTheirOwner(t *testing.T) {
 	require.NotEqual(t, found[db].Version, observeByName(t, server)[db].Version, "its owner has upgraded it")
 }
 
+func TestObserveWorkloads_FindsAnOwnerWithoutPodsByItsClaims(t *testing.T) {
+	const db, claims = "Cluster shop/db", "/api/v1/persistentvolumeclaims"
+	claimOf := func(kind, owner string) string { return podOf("shop", kind, owner, "") } // only its metadata is read
+	server := listServer{
+		"/apis/apps/v1/statefulsets": {`{"metadata": {"namespace": "shop", "name": "queue"}}`},
+		"/api/v1/pods":               {podOf("shop", "Cluster", "db", "")},
+		claims:                       {claimOf("Cluster", "db"), claimOf("Cluster", "db"), claimOf("StatefulSet", "queue"), claimOf("", "")},
+	}
+	before := observeByName(t, server)
+	require.Len(t, before, 2)
+	require.False(t, before[db].HasOnlyClaims())
+	require.Zero(t, before["StatefulSet shop/queue"].ClaimsVersion, "it says how many pods it wants")
+
+	server["/api/v1/pods"] = nil
+	after := observeByName(t, server)[db]
+	require.True(t, after.HasOnlyClaims())
+	require.Equal(t, before[db].ClaimsVersion, after.Version)
+
+	server[claims] = nil
+	require.NotContains(t, observeByName(t, server), db, "it was removed")
+}
+
 func TestListRequests_OmitsExemptNamespaces(t *testing.T) {
 	service := func(namespace string) string {
 		return fmt.Sprintf(`{"metadata": {"namespace": %q, "name": "web", "annotations": {"muster/probe": "invalid"}}}`, namespace)

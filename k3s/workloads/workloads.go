@@ -25,7 +25,12 @@ type Workload struct {
 	Available int
 	// IsExempt means that it has [k3s.RolloutCheckAnnotation]. [Client.ObserveWorkloads] also sets it if its namespace has.
 	IsExempt bool
+	// ClaimsVersion is zero unless it is an operator's resource that owns claims. That is its Version while it has no pods.
+	ClaimsVersion uint32
 }
+
+// HasOnlyClaims reports whether it is an operator's resource that has no pods, but still exists.
+func (w Workload) HasOnlyClaims() bool { return w.ClaimsVersion != 0 && len(w.Pods) == 0 }
 
 // String returns a form like "Deployment shop/till".
 func (w Workload) String() string { return w.Kind + " " + w.Namespace + "/" + w.Name }
@@ -100,7 +105,7 @@ func (s *session) exemptNamespaces(ctx context.Context) (map[string]bool, error)
 //
 // The pods of any other controlling owner, such as an operator's resource, are one workload too. Muster does not read that
 // owner, so the pods' images stand for its template, their annotation for its own, and it wants as many as it has. Pods
-// that end by themselves are omitted.
+// that end by themselves are omitted. Without pods, such an owner is known only by its claims, which are deleted with it.
 func (c *Client) ObserveWorkloads(ctx context.Context) ([]Workload, error) {
 	s, err := c.open()
 	if err != nil {
@@ -129,12 +134,19 @@ func (c *Client) ObserveWorkloads(ctx context.Context) ([]Workload, error) {
 	return all, nil
 }
 
-// withPods gives the workloads their pods, and appends the other owners of pods.
+// withPods gives the workloads their pods, and appends the other owners of pods or claims.
 func (s *session) withPods(ctx context.Context, all []Workload) ([]Workload, error) {
 	listed := len(all)
 	positions := map[string]int{}
 	for i, w := range all {
 		positions[w.String()] = i
+	}
+	findOrAppend := func(w Workload) int {
+		if _, isKnown := positions[w.String()]; !isKnown {
+			positions[w.String()] = len(all)
+			all = append(all, w)
+		}
+		return positions[w.String()]
 	}
 	err := kubeapi.Each(ctx, s.api, "/api/v1/pods", "", kubeapi.WholeObjects, func(p liveObject) {
 		owner := metav1.GetControllerOf(&p.Metadata)
@@ -148,13 +160,20 @@ func (s *session) withPods(ctx context.Context, all []Workload) ([]Workload, err
 			w.Kind = "Deployment"
 			w.Name = name
 		}
-		i, isKnown := positions[w.String()]
-		if !isKnown {
-			i = len(all)
-			positions[w.String()] = i
-			all = append(all, w)
-		}
+		i := findOrAppend(w)
 		all[i].Pods = append(all[i].Pods, p.pod(""))
+	})
+	if err != nil {
+		return nil, err
+	}
+	err = kubeapi.Each(ctx, s.api, "/api/v1/persistentvolumeclaims", "", kubeapi.OnlyMetadata, func(claim metav1.PartialObjectMetadata) {
+		owner := metav1.GetControllerOf(&claim)
+		if owner == nil || claim.DeletionTimestamp != nil {
+			return
+		}
+		if i := findOrAppend(Workload{Object: Object{Kind: owner.Kind, Namespace: claim.Namespace, Name: owner.Name}}); i >= listed {
+			all[i].ClaimsVersion = keyOf(all[i].String())
+		}
 	})
 	for i := listed; i < len(all); i++ {
 		var images []string
@@ -163,6 +182,9 @@ func (s *session) withPods(ctx context.Context, all []Workload) ([]Workload, err
 		}
 		slices.Sort(images)
 		all[i].Version = keyOf(all[i].String(), slices.Compact(images))
+		if all[i].HasOnlyClaims() {
+			all[i].Version = all[i].ClaimsVersion
+		}
 		all[i].Wanted = len(all[i].Pods)
 	}
 	return all, err

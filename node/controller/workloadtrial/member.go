@@ -82,7 +82,7 @@ func (w workload) requires(p pod) bool {
 	return isDaemonOnChangedNode || (w.isReplaced && w.IsUpdating)
 }
 
-// assessWorkload returns the verdict on a member that is not displaced. before is its entry in the baseline.
+// assessWorkload returns the verdict on a member that has no [workload.displacement]. before is its entry in the baseline.
 func (r *rule) assessWorkload(c cluster, w workload, before int) finding {
 	w.pods = slices.Clone(w.pods) // only this verdict waits for pods to settle
 	for i, p := range w.pods {
@@ -104,6 +104,13 @@ func (r *rule) assessWorkload(c cluster, w workload, before int) finding {
 		suspect: rollout.Suspect{Key: w.Version, Pods: before, Node: c.changed},
 	}
 	switch {
+	case w.HasOnlyClaims(): // its owner may have suspended it, so it never fails
+		f.reason = "it has claims, but no pod"
+		f.verdict = undecided
+		if c.hasLease {
+			f.verdict = displaced
+		}
+		return f
 	case len(pods[failsWithChange]) > 0 && len(pods[failsWithoutChange]) == 0 && c.changed != "":
 		return f.withFailedPod(w, worst(pods[failsWithChange]))
 	case len(problems) > 0:

@@ -236,6 +236,9 @@ func baselineOf(all []workload, requests []checks.Exchange) rollout.Members {
 	for _, w := range all {
 		if working, isMember := w.workingPods(); isMember {
 			baseline[w.Version] = working
+			if w.ClaimsVersion != 0 {
+				baseline[w.ClaimsVersion] = 0
+			}
 		}
 	}
 	for _, q := range requests {

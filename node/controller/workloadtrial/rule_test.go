@@ -19,6 +19,7 @@ func TestRule_AssessesEachWorkloadByItsOwnPods(t *testing.T) {
 	stateful := func(w *workloads.Workload) { w.Kind = "StatefulSet" }
 	failedJob := func(w *workloads.Workload) { w.IsAddon, w.NotReady = true, "its Job has failed" }
 	wants := func(n int) func(*workloads.Workload) { return func(w *workloads.Workload) { w.Wanted = n } }
+	onlyClaims := func(w *workloads.Workload) { w.ClaimsVersion = w.Version }
 	for name, tc := range map[string]struct {
 		pods         int        // of web in the baseline, in which db has one
 		before, site func(*rig) // before and after the trial has begun
@@ -94,6 +95,9 @@ func TestRule_AssessesEachWorkloadByItsOwnPods(t *testing.T) {
 			want:      outcome{goesOn, 0},
 			workloads: always(with(deployment(9, readyOn("old"), unpulledOn("new")), func(w *workloads.Workload) { w.IsUpdating = true })),
 		},
+		"an operator has no pod while a node drains": {
+			site: drainOld, workloads: always(with(deployment(1), onlyClaims)), want: outcome{finishes, 0},
+		},
 		"one replica waits for the drained node": {
 			pods: 2, site: drainOld, workloads: always(deployment(1, readyOn("spare"), unschedulable())), want: outcome{goesOn, 0},
 		},
@@ -144,6 +148,9 @@ func TestRule_AssessesEachWorkloadByItsOwnPods(t *testing.T) {
 		"crashing on a node that a late one has nothing to do with": {
 			pods: 1, site: func(r *rig) { upgradeOld(r); r.in.State.Trial.IsLate = true },
 			workloads: func(d since) all { return all{deployment(1, crashingOn("old", d))} }, want: outcome{waitsDegraded, stallTime},
+		},
+		"an operator has no pod any more": {
+			workloads: always(with(deployment(1), onlyClaims)), want: outcome{waitsDegraded, stallTime},
 		},
 		"the sole replica cannot pull": {
 			pods: 1, site: drainOld, workloads: always(deployment(1, unpulledOn("new"))), want: outcome{waitsForImage, stallTime},
@@ -291,14 +298,16 @@ func TestRule_BaselineHasWhatWorks(t *testing.T) {
 		named(11, readyOn("old"), workloads.Pod{Node: "old", NotReady: "it is starting", IsNew: true}, unschedulable()),
 		named(12, crashingEvery(time.Hour, "old", time.Hour)),
 		with(named(13), func(w *workloads.Workload) { w.IsAddon = true }),
+		with(named(14, readyOn("old")), func(w *workloads.Workload) { w.ClaimsVersion = 15 }),
 		named(20, readyOn("old"), unreadyOn("old")),
 		named(21, crashingEvery(100*time.Second, "old", time.Hour)),
 		named(22),
 		with(named(23, readyOn("old")), func(w *workloads.Workload) { w.IsUpdating = true }),
 		with(named(24, readyOn("old")), func(w *workloads.Workload) { w.IsExempt = true }),
+		with(named(25), func(w *workloads.Workload) { w.ClaimsVersion = 25 }),
 	)
 	a, got := r.run()
-	require.Equal(t, rollout.Members{10: 2, 11: 1, 12: 1, 13: 0}, a.Working)
+	require.Equal(t, rollout.Members{10: 2, 11: 1, 12: 1, 13: 0, 14: 1, 15: 0}, a.Working)
 	require.Equal(t, outcome{goesOn, startTime}, got, "the others may only have been starting")
 }
 
