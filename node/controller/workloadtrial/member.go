@@ -35,8 +35,8 @@ type finding struct {
 	// reason is why it does not work, and pod is the pod that this names, if any.
 	reason string
 	pod    pod
-	// isDown means that it serves no client.
-	isDown bool
+	// isDown means that it serves no client, and isStalled that it has not worked for stallTime.
+	isDown, isStalled bool
 	// suspect is complete only if the verdict is failed.
 	suspect rollout.Suspect
 }

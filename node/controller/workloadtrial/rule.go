@@ -109,14 +109,12 @@ func (r *rule) assess(c cluster, trial rollout.Trial, o observation, skipsGates 
 	}
 
 	var first finding
-	var waited time.Duration
 	for _, f := range r.assessMembers(c, trial, all, o.requests) {
-		elapsed := r.timer("waiting", f.suspect.Key).elapsed
-		if skipsGates && f.verdict == undecided && elapsed >= stallTime {
+		f.isStalled = r.timer("waiting", f.suspect.Key).elapsed >= stallTime
+		if skipsGates && f.verdict == undecided && f.isStalled {
 			a.Skipped = append(a.Skipped, f.suspect.Key)
-		} else if f.precedes(first, elapsed >= stallTime, waited >= stallTime) {
+		} else if slices.Compare(f.rank(), first.rank()) > 0 {
 			first = f
-			waited = elapsed
 		}
 	}
 	if first.verdict == works {
@@ -130,7 +128,7 @@ func (r *rule) assess(c cluster, trial rollout.Trial, o observation, skipsGates 
 	case first.verdict == failed:
 		a.Failure = condition.WorkloadBroken.New("workload", first.name, "node", first.suspect.Node, "reason", first.reason)
 		a.Suspect = first.suspect
-	case waited < stallTime:
+	case !first.isStalled:
 	case r.lacksDistinctPod(all): // if the member depends on that pod, each further drain would stop it again
 		a.AwaitsRestart = true
 	default:
@@ -168,21 +166,16 @@ func (r *rule) lacksDistinctPod(all []workload) bool {
 	})
 }
 
-// precedes reports whether f decides instead of other. Within a row, a stall comes first and an outage among those, and
-// then the pod that is more likely to be the cause.
-func (f finding) precedes(other finding, isStalled, isOtherStalled bool) bool {
-	rank := func(isTrue bool) int {
-		if isTrue {
-			return 1
-		}
-		return 0
+// rank orders findings; the highest decides. Within a row, a stall comes first and an outage among those, and then the pod
+// that is more likely to be the cause.
+func (f finding) rank() []int {
+	urgency := 0
+	if f.isStalled && f.isDown {
+		urgency = 2
+	} else if f.isStalled {
+		urgency = 1
 	}
-	return cmp.Or(
-		cmp.Compare(f.verdict, other.verdict),
-		rank(isStalled)-rank(isOtherStalled),
-		rank(isStalled && f.isDown)-rank(isOtherStalled && other.isDown),
-		cmp.Compare(f.pod.state, other.pod.state),
-	) > 0
+	return []int{int(f.verdict), urgency, int(f.pod.state)}
 }
 
 // stall returns the condition for a member that has stalled the change.
