@@ -2,6 +2,7 @@ package voter
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -21,15 +22,12 @@ func (v *Voter) Reconcile(
 	ctx context.Context, masters []peer.ID, tiebreaker int,
 ) (waiting map[peer.ID]condition.Condition, err error) {
 	waiting = map[peer.ID]condition.Condition{}
+	term := v.raft.CurrentTerm()
 	for range maxChanges {
 		if !v.IsReadyLeader() {
 			return waiting, nil
 		}
-		f := v.raft.GetConfiguration()
-		if err := f.Error(); err != nil {
-			return waiting, fmt.Errorf("read Raft configuration: %w", err)
-		}
-		servers := f.Configuration().Servers
+		servers := v.Servers()
 		unreachable := v.contacts.unreachableVoters()
 		candidates, absent := probeCandidates(ctx, v.layer.probe, masters, servers, unreachable, v.raft.LastIndex())
 		step := planVerified(ctx, v.layer.probe, servers, v.self, candidates, unreachable, v.tiebreakerCandidate(tiebreaker))
@@ -38,7 +36,7 @@ func (v *Voter) Reconcile(
 		if step.Action == NoChange {
 			return waiting, nil
 		}
-		if err := v.applyStep(step, f.Index()); err != nil {
+		if err := v.applyStep(step, term, servers); err != nil {
 			return waiting, fmt.Errorf("%s %s: %w", step.Action, step.Server, err)
 		}
 		v.log.Info("voters changed", "change", string(step.Action), "voter", string(step.Server))
@@ -93,17 +91,27 @@ const maxChanges = 10
 // changeTimeout limits one configuration change, which a quorum must acknowledge.
 const changeTimeout = 10 * time.Second
 
-func (v *Voter) applyStep(step Step, index uint64) error {
+var errOutdatedStep = errors.New("the coordinator or the voters have changed since this step was planned")
+
+// applyStep makes a change that was planned in term, for servers. Planning takes seconds if a probe times out, and
+// another coordinator may have led meanwhile.
+//
+// Raft could compare the configuration's index instead, but v1.7.3 always reports that as 0, which disables the check.
+// Raft's safety does not depend on either: it applies each change to the latest configuration, one server at a time.
+func (v *Voter) applyStep(step Step, term uint64, servers []raft.Server) error {
+	if v.raft.CurrentTerm() != term || !slices.Equal(v.Servers(), servers) {
+		return errOutdatedStep
+	}
 	var err error
 	address := raft.ServerAddress(step.Server)
 	switch step.Action {
 	case AddNonvoter:
 		v.contacts.reset(step.Server)
-		_, err = doRequest(v.raft, func() raft.IndexFuture { return v.raft.AddNonvoter(step.Server, address, index, changeTimeout) })
+		_, err = doRequest(v.raft, func() raft.IndexFuture { return v.raft.AddNonvoter(step.Server, address, 0, changeTimeout) })
 	case Promote:
-		_, err = doRequest(v.raft, func() raft.IndexFuture { return v.raft.AddVoter(step.Server, address, index, changeTimeout) })
+		_, err = doRequest(v.raft, func() raft.IndexFuture { return v.raft.AddVoter(step.Server, address, 0, changeTimeout) })
 	case Remove:
-		_, err = doRequest(v.raft, func() raft.IndexFuture { return v.raft.RemoveServer(step.Server, index, changeTimeout) })
+		_, err = doRequest(v.raft, func() raft.IndexFuture { return v.raft.RemoveServer(step.Server, 0, changeTimeout) })
 	case TransferLeadership:
 		err = v.TransferLeadership("")
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
+	"github.com/muster-edge/muster/p2p/ledger/replica"
 )
 
 func TestProbeCandidates_SkipsReachableVoters(t *testing.T) {
@@ -47,4 +48,27 @@ func TestProbeCandidates_SkipsReachableVoters(t *testing.T) {
 	}, candidates)
 	require.Len(t, waiting, 1)
 	require.Contains(t, waiting, absent)
+}
+
+func TestApplyStep_RefusesOutdatedPlan(t *testing.T) {
+	v, err := openVoter(t, t.TempDir(), replica.OSDisk{})
+	require.NoError(t, err)
+	defer v.Close()
+	add := func(i int) Step { return Step{Action: AddNonvoter, Server: ServerID(identitytest.PeerID(t, i), "1")} }
+	waitForLeadership(t, v)
+	term, servers := v.raft.CurrentTerm(), v.Servers()
+
+	// Another coordinator deposes this one, which is then elected again.
+	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("other"), Addr: []byte("other")}
+	response := make(chan raft.RPCResponse, 1)
+	v.transport.incoming <- raft.RPC{Command: &raft.AppendEntriesRequest{RPCHeader: header, Term: term + 1}, RespChan: response}
+	require.NoError(t, (<-response).Error)
+	waitForLeadership(t, v)
+	require.ErrorIs(t, v.applyStep(add(2), term, servers), errOutdatedStep)
+	require.Equal(t, servers, v.Servers())
+
+	term = v.raft.CurrentTerm()
+	require.NoError(t, v.applyStep(add(2), term, servers))
+	require.ErrorIs(t, v.applyStep(add(3), term, servers), errOutdatedStep)
+	require.Len(t, v.Servers(), 2)
 }
