@@ -1,12 +1,15 @@
 package ledger
 
 import (
+	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/repair/repairtest"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/ledger/voter"
 	"github.com/muster-edge/muster/roles"
@@ -130,6 +133,37 @@ func TestReconcileVoters_FollowsMasterChanges(t *testing.T) {
 	require.NoError(t, worker.Ledger.SetVoter(false))
 	_, err = dead.Ledger.Propose(testContext(t), dnsTxn("c.example", "192.0.2.1", 0))
 	require.NoError(t, err)
+}
+
+// B's role moves to D while C is off, and A fails before C has returned. C and D are a majority of the voters.
+func TestElection_SucceedsWithVoterThatMissedRoleMove(t *testing.T) {
+	repairtest.SkipSyncs(t)
+	for name, knowsRoles := range map[string]bool{"it knows the new roles": true, "it knows nothing": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newSite(t, 4, 3).found()
+				a, d := s.coordinator(), s.nodes[3]
+				others := slices.DeleteFunc(slices.Clone(s.nodes[:3]), func(n *testNode) bool { return n == a })
+				b, c := others[0], others[1]
+				s.waitForIndex(a.Index())
+				if !knowsRoles {
+					c.stop()
+				}
+				s.setMasters(map[*testNode]roles.Role{b: roles.Worker, d: roles.MasterHA})
+				s.waitForIndex(a.Index())
+				c.stop()
+				require.NoError(t, d.SetVoter(true))
+				s.waitForVoters(a, c, d)
+				b.stop()
+				a.stop()
+
+				c.restart()
+				require.Same(t, d, s.coordinator())
+				_, err := c.Propose(testContext(t), dnsTxn("a.example", "192.0.2.1", 0))
+				require.NoError(t, err)
+			})
+		})
+	}
 }
 
 // isInSync is the agent's criterion for an up-to-date replica.

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/muster-edge/muster/internal/process"
 )
 
@@ -79,5 +81,31 @@ func (v *Voter) Campaign() {
 	c.HeartbeatTimeout = v.timing.HeartbeatTimeout
 	if err := v.raft.ReloadConfig(c); err != nil {
 		v.log.Warn("failed to trigger an immediate election", "error", err)
+	}
+}
+
+// admitCandidate makes Raft consider a request for a vote or pre-vote, whether or not it knows the candidate as a voter.
+//
+// Raft v1.7.3 refuses any other candidate. A voter that has missed a promotion then cannot elect the new voter, nor be
+// elected with its shorter log, although the two may be a majority. The algorithm grants votes without consulting the
+// configuration (Ongaro, "Consensus: Bridging Theory and Practice", section 4.1).
+//
+// Raft uses a request's ID only for that check, so any voter's ID will do. It recognises its leader and records its vote
+// by the request's Addr. A removed server still cannot disrupt the others, because it loses the pre-vote.
+func (t *transport) admitCandidate(rpc raft.RPC) {
+	var header *raft.RPCHeader
+	switch req := rpc.Command.(type) {
+	case *raft.RequestVoteRequest:
+		header = &req.RPCHeader
+	case *raft.RequestPreVoteRequest:
+		header = &req.RPCHeader
+	default:
+		return
+	}
+	for _, s := range t.servers() {
+		if s.Suffrage == raft.Voter {
+			header.ID = []byte(s.ID)
+			return
+		}
 	}
 }

@@ -44,6 +44,7 @@ func (t *transport) forwardRPCs() {
 		var rpc raft.RPC
 		select {
 		case rpc = <-t.NetworkTransport.Consumer():
+			t.admitCandidate(rpc)
 		case rpc = <-t.heartbeats:
 		case <-t.ctx.Done():
 			return
