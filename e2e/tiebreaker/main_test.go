@@ -85,8 +85,9 @@ func runProxy(root, member, at, credentialJSON string) error {
 	}
 	m := &thirdmember.Member{
 		ID: id, Master: credential.Node.String(), Address: thirdmember.Address, Root: root,
-		Witness: witness.NewClient(addr, credential), Etcd: &admin.Cluster{Root: root},
-		Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})),
+		Witness: &witness.DiskGuard{Witness: witness.NewClient(addr, credential), Sync: func() error { return nil }},
+		Etcd:    &admin.Cluster{Root: root},
+		Log:     slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	}
 	return m.Run(ctx)
 }

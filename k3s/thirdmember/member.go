@@ -62,10 +62,8 @@ type Member struct {
 	Address string
 	// Root is prepended to K3s's paths.
 	Root string
-	// Witness stores the member's vote state.
-	Witness interface {
-		Do(ctx context.Context, q witness.Request) (witness.Response, error)
-	}
+	// Witness stores the member's vote state. It is a guard, so that a master whose disk hangs cannot exclude the other.
+	Witness *witness.DiskGuard
 	// Etcd is the local etcd.
 	Etcd interface {
 		// MembersInSync reports whether the other members have nearly all of the local member's log.

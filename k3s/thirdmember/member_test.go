@@ -57,6 +57,11 @@ func (b *fakeWitness) hasSoloVoter() bool {
 	return !b.state.IsInSync("peer")
 }
 
+// guard returns b behind a disk that works.
+func guard(b *fakeWitness) *witness.DiskGuard {
+	return &witness.DiskGuard{Witness: b, Sync: func() error { return nil }}
+}
+
 // fakePeer is an etcd on the other machine.
 type fakePeer struct{ caughtUp bool }
 
@@ -64,7 +69,7 @@ func (a *fakePeer) MembersInSync(context.Context) (bool, error) { return a.caugh
 
 // newTestMember returns a member with an open session and no network.
 func newTestMember(t *testing.T, b *fakeWitness, o *fakePeer) (*Member, *session) {
-	m := &Member{ID: tiebreakerID, Master: "local", Witness: b, Etcd: o, Log: slog.New(slog.DiscardHandler), ctx: t.Context()}
+	m := &Member{ID: tiebreakerID, Master: "local", Witness: guard(b), Etcd: o, Log: slog.New(slog.DiscardHandler), ctx: t.Context()}
 	s, _, err := m.openSession(newStreamRequest(t, "", tiebreakerHexID))
 	require.NoError(t, err)
 	return m, s
@@ -198,7 +203,7 @@ func TestThirdMember_ReconnectsAfterCertificateRotation(t *testing.T) {
 	etcd, listener := newFakeEtcd(t, root), listen(t)
 	at := "https://" + listener.Addr().String()
 	m := &Member{
-		ID: tiebreakerID, Master: "local", Root: root, Witness: &fakeWitness{state: votedFor("local", 5)}, Etcd: &fakePeer{},
+		ID: tiebreakerID, Master: "local", Root: root, Witness: guard(&fakeWitness{state: votedFor("local", 5)}), Etcd: &fakePeer{},
 		Log: slog.New(slog.DiscardHandler), localPeerURL: etcd.URL,
 	}
 	ctx, stop := context.WithCancel(t.Context())
