@@ -231,3 +231,39 @@ func TestDesiredTiebreaker_LeavesLedgerLast(t *testing.T) {
 	require.Equal(t, 2, desired("", roles.WitnessVoter(2)))
 	require.Zero(t, desired("", s.ID("m1")))
 }
+
+func TestReplacement_ClearsNewMasterForEtcdOnlyWithTiebreaker(t *testing.T) {
+	s := newLANSite(t)
+	s.withEtcd()
+	pair := [2]roles.NodeID{s.ID("m1"), s.ID("m2")}
+	s.Publish("m2", site.Facts{VPN: controllertest.Underlay("192.0.2.2"), Kubernetes: site.KubernetesFacts{RoleGeneration: 1}})
+	for name, c := range map[string]struct {
+		tiebreaker roles.Tiebreaker
+		mustWait   bool
+	}{
+		"none":              {roles.Tiebreaker{N: 1}, true},
+		"a learner in etcd": {roles.Tiebreaker{N: 2, Masters: pair, Witness: "w", EtcdMember: "f"}, true},
+		"of a former pair":  {roles.Tiebreaker{N: 2, Masters: [2]roles.NodeID{pair[0], s.ID("old")}, Witness: "w", Joined: true}, true},
+		"of the two, ready": {roles.Tiebreaker{N: 2, Masters: pair, Witness: "w", Joined: true}, false},
+	} {
+		s.Put(roles.RoleKey(pair[1]), roles.RoleRecord{Role: roles.MasterHA, RoleGeneration: 1})
+		s.Put(roles.KeyTiebreaker, c.tiebreaker)
+		s.changeCluster("m1")
+		require.Equal(t, c.mustWait, s.SnapshotOf("m1").State.RoleGenerations[pair[1]].IsPending(), name)
+	}
+}
+
+// The witness would take the third voter's acknowledgements as proof that the removed master is in sync.
+func TestReplacement_KeepsPairWhileDemotedThirdMasterVotes(t *testing.T) {
+	s := newLANSite(t)
+	pair, third := [2]roles.NodeID{s.ID("m1"), s.ID("m2")}, s.Join("m3", roles.Worker)
+	s.Put(roles.KeyTiebreaker, roles.Tiebreaker{N: 1, Masters: pair, Witness: "w", Joined: true})
+	s.withEtcd()
+	for _, votes := range []bool{true, false} {
+		in := s.SnapshotOf("m1").Input(time.Now())
+		health := in.Health[third]
+		health.Voter = votes
+		in.Health[third] = health
+		require.Equal(t, votes, planner.RequestBlockers(in, pair[1], roles.RequestRemove).Has(condition.TiebreakerRetiring))
+	}
+}
