@@ -18,6 +18,7 @@ import (
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
 	"github.com/muster-edge/muster/p2p/ledger/secrets"
 	"github.com/muster-edge/muster/roles"
@@ -331,4 +332,22 @@ func requireClusterPreserved(t *testing.T, heir, lost *testAgent) {
 		Kubernetes: site.KubernetesFacts{Backup: site.BackupFacts{Node: m.self(), CreatedAt: time.Unix(1e9, 0)}},
 	}}
 	require.Contains(t, in.Plan().Kubernetes, heir.opts.Hostname+" has a backup of the Kubernetes datastore")
+}
+
+// The coordinator never replaces a lost majority of the virtual IP's voters, so a recovery must.
+func TestRecovery_ResetsVotersOfVirtualIP(t *testing.T) {
+	t.Parallel()
+	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1)+"kubevip: {eip: 192.0.2.100}\n")
+	a.start()
+	a.waitUntil("the voters are recorded", func() bool {
+		m := a.member.Load()
+		return m != nil && m.ledger.View().IndexOf(roles.KeyVIP) > 0
+	})
+	from, err := a.member.Load().ledger.Snapshot()
+	require.NoError(t, err)
+	state, err := roles.ReadState(from.View())
+	require.NoError(t, err)
+	order, err := recovery.Input{Self: a.identity.ID(), From: from, State: state}.Order(api.RecoveryPlan{})
+	require.NoError(t, err)
+	require.Contains(t, order.Changes, decisions.Op{Key: roles.KeyVIP, Delete: true})
 }

@@ -136,7 +136,8 @@ var (
 		Code: "VIPWithoutMajority", Type: TypeVIPUnavailable, Severity: Warning, SiteWide: true, NeedsLink: true,
 		Message: "The virtual IP {address} is down, as far as this node can see. A master holds it only while it " +
 			"reaches a majority of: {voters}.",
-		Remedy: Advise("Check their power and their network. Applications still respond on the nodes' own addresses."),
+		Remedy: Advise("Check their power and their network, and remove any former master among them that will not " +
+			"return. Applications still respond on the nodes' own addresses."),
 	})
 	VIPUnusable = define(Definition{
 		Code: "VIPUnusable", Type: TypeVIPUnavailable, Severity: Warning,

@@ -25,13 +25,12 @@ const (
 	ruleVIPForInSyncOnly  rule = "only an in-sync master gets the virtual IP"
 
 	// The changes of voters.
-	ruleWaitForRetirement      rule = "a new master waits until the former tiebreaker is gone"
-	ruleWaitForEtcdVoter       rule = "a second master waits until the tiebreaker votes in etcd"
-	ruleKeepPairBesideThird    rule = "no master of the pair is removed beside a third"
-	ruleRetireBeforeNext       rule = "a tiebreaker retires before the next is recorded"
-	ruleLedgerJoinsFirst       rule = "a tiebreaker joins the ledger first"
-	ruleWaitForVIPVoters       rule = "a tiebreaker is recorded only when no former master votes for the virtual IP"
-	ruleSoleVoterFollowsLedger rule = "the sole voter of the virtual IP needs the ledger's new voters at once"
+	ruleWaitForRetirement   rule = "a new master waits until the former tiebreaker is gone"
+	ruleWaitForEtcdVoter    rule = "a second master waits until the tiebreaker votes in etcd"
+	ruleKeepPairBesideThird rule = "no master of the pair is removed beside a third"
+	ruleRetireBeforeNext    rule = "a tiebreaker retires before the next is recorded"
+	ruleLedgerJoinsFirst    rule = "a tiebreaker joins the ledger first"
+	ruleWaitForOldVoters    rule = "no change of the virtual IP's voters is forced while most of the old ones have missed it"
 )
 
 // applyWithout is [witness.VoteState.Apply], with one of the witness's rules disabled.

@@ -5,11 +5,7 @@ func (m *model) advanceTiebreaker(s *state, id voterID) {
 	next, ledgerVoters := s.knownRecords(id), s.configuration(replicaID{id, ledger})
 	switch {
 	case next.tiebreaker == 0:
-		counted := ledgerVoters | next.vipVoters
-		if m.broken == ruleWaitForVIPVoters {
-			counted = ledgerVoters
-		}
-		if next.needsTiebreaker() && next.masters.hasAll(counted&machines) {
+		if next.needsTiebreaker() && next.masters.hasAll(ledgerVoters&machines) {
 			m.recordTiebreaker(s, id, next)
 		}
 	case next.isRetiring:

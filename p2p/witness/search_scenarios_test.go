@@ -113,6 +113,22 @@ var (
 		name: "three to two", from: setOf(a, b, c), to: setOf(a, b, w1),
 		changes: []change{{masters: 2, demote: setOf(c)}},
 	}
+	threeToOne = scenario{
+		name: "three to one", from: setOf(a, b, c), to: setOf(a),
+		changes: []change{{masters: 1, demote: setOf(c)}, {demote: setOf(b)}},
+	}
+	twoToThreeAndBack = scenario{
+		name: "two to three and back", from: setOf(a, b, w1), to: setOf(a, b, w2),
+		changes: []change{{masters: 3, promote: setOf(c)}, {masters: 2, demote: setOf(c)}},
+	}
+	threeToTwoAndBack = scenario{
+		name: "three to two and back", from: setOf(a, b, c), to: setOf(a, b, c),
+		changes: []change{{masters: 2, demote: setOf(c)}, {masters: 3, promote: setOf(c)}},
+	}
+	twoToOneAndBack = scenario{
+		name: "two to one and back", from: setOf(a, b, w1), to: setOf(a, c, w2),
+		changes: []change{{masters: 1, demote: setOf(b)}, {masters: 2, promote: setOf(c)}},
+	}
 )
 
 func (sc scenario) ledgerOnly(faults budget) scenario {

@@ -29,7 +29,7 @@ import (
 //   - etcd's members follow the ledger's latest committed state, never that of a deposed coordinator.
 //
 // Not covered: reads and progress, which the simulation in model_test.go checks for one log; a witness that lies or is
-// rolled back; a restore or a reset of etcd; a fourth machine.
+// rolled back; a restore or a reset of etcd; a machine that still runs after it was removed from the site; a fourth machine.
 
 func TestWitnessSearch_FindsNoViolation(t *testing.T) {
 	searchAll(t,
@@ -51,6 +51,7 @@ func TestWitnessSearch_FindsNoViolation(t *testing.T) {
 		lossWhileGrowing.ledgerOnly(budget{elections: 1}),
 		strandedThird.ledgerOnly(budget{elections: 1}),
 		threeToTwo.withVIP(budget{}),
+		threeToOne.withVIP(budget{}),
 	)
 }
 
@@ -71,6 +72,14 @@ func TestLongWitnessSearch_FindsNoViolation(t *testing.T) {
 		twoToThree.withVIP(budget{}),
 		fixedPair.ledgerOnly(budget{elections: 1, writes: 2, delays: 2}),
 		replacement.withVIP(budget{elections: 1}),
+		lostMasterReturns.withVIP(budget{}),
+		lossWhileRetiring.withVIP(budget{}),
+		lossWhileGrowing.withVIP(budget{}),
+		strandedThird.withVIP(budget{}),
+		threeToOne.withVIP(budget{elections: 1}),
+		twoToThreeAndBack.withVIP(budget{}),
+		threeToTwoAndBack.withVIP(budget{}),
+		twoToOneAndBack.withVIP(budget{}),
 	)
 }
 
@@ -109,8 +118,7 @@ func TestWitnessSearch_NeedsEverySafetyRule(t *testing.T) {
 		{ruleLedgerJoinsFirst, oneToTwo.withEtcd(oneWrite), oneWriter},
 		{ruleKeepPairBesideThird, lossWhileGrowing.ledgerOnly(oneElection), oneWriter},
 		{ruleRetireBeforeNext, newWitness.ledgerOnly(budget{}), tiebreakerRecorded},
-		{ruleWaitForVIPVoters, threeToTwo.withVIP(budget{}), oneHolder},
-		{ruleSoleVoterFollowsLedger, oneToTwo.withVIP(oneElection), oneHolder},
+		{ruleWaitForOldVoters, threeToOne.withVIP(budget{}), oneHolder},
 	} {
 		t.Run(string(tc.broken), func(t *testing.T) {
 			result := search(tc.in, tc.broken)

@@ -30,10 +30,6 @@ func (m *model) addressSteps(s *state, id voterID) {
 	if !m.hasVIP || !known.masters.has(id) {
 		return
 	}
-	// This follows vip.Config.WithLedgerVoters.
-	if known.vipVoters.size() == 1 && known.vipNext == 0 && m.broken != ruleSoleVoterFollowsLedger {
-		known.vipNext = s.configuration(replicaID{id, ledger}) & machines
-	}
 	for grantors := range (known.vipVoters | known.vipNext).subsets() {
 		if known.isSmallestVIPQuorum(grantors) {
 			m.acquireAddress(*s, id, grantors)
@@ -113,7 +109,7 @@ func (m *model) approachVIPVoters(s state, id voterID, wanted voters) {
 		m.setVIPVoters(s, id, wanted, 0, "cancelled")
 	case wanted != known.vipNext:
 		m.setVIPVoters(s, id, known.vipVoters, wanted, "begun")
-	case s.hasLastingQuorum(id):
+	case m.mayForce(&s, id):
 		s.leases = [len(allMachines)]voters{} // the timeout outlasts any lease that is not renewed
 		m.setVIPVoters(s, id, wanted, 0, "forced after the timeout")
 	}
@@ -126,16 +122,19 @@ func (m *model) setVIPVoters(s state, id voterID, current, next voters, how stri
 	m.propose(s, id, changed, m.tell("", "the virtual IP's voters are %v, next %v (%s)", current, next, how))
 }
 
-// hasLastingQuorum reports whether the coordinator can have had quorum for the whole timeout of a change. The masters in
-// that quorum then know of the change, and the tiebreaker is in it only if the coordinator is in solo mode.
-func (s *state) hasLastingQuorum(id voterID) bool {
+// mayForce reports whether the timeout of a change can have passed. The coordinator has then had quorum throughout, so
+// the masters in that quorum know of the change, and the tiebreaker is in it only if the coordinator is in solo mode.
+// The timeout does not run while the other machines are a majority of the old voters.
+func (m *model) mayForce(s *state, id voterID) bool {
+	known := s.knownRecords(id)
 	var informed voters
 	for _, machine := range allMachines {
-		if s.knownRecords(machine).vipVersion == s.knownRecords(id).vipVersion {
+		if s.knownRecords(machine).vipVersion == known.vipVersion {
 			informed |= setOf(machine)
 		}
 	}
-	return s.canCommit(replicaID{id, ledger}, informed)
+	mayStillGrant := (machines &^ informed).isMajority(known.vipVoters) && m.broken != ruleWaitForOldVoters
+	return s.canCommit(replicaID{id, ledger}, informed) && !mayStillGrant
 }
 
 func (r records) vipCounts(set voters) bool { return (r.vipVoters|r.vipNext)&set != 0 }

@@ -15,17 +15,6 @@ type Config struct {
 	Candidates []roles.NodeID
 }
 
-// WithLedgerVoters returns c for a node whose ledger has these voting masters.
-//
-// A sole voter is the first to know that the ledger has gained voters, because it has promoted them. They can replace it
-// even if it is cut off before the record names them, so it needs their grants from then on.
-func (c Config) WithLedgerVoters(voters []roles.NodeID) Config {
-	if len(c.Voters) == 1 && len(c.Next) == 0 {
-		c.Next = voters
-	}
-	return c
-}
-
 // isAlone reports whether id is the only voter and the only master.
 func (c Config) isAlone(id roles.NodeID) bool {
 	return slices.Equal(c.Participants(), []roles.NodeID{id})

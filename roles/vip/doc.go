@@ -23,12 +23,14 @@
 // than the one it knows. A change goes through a joint version, under which a lease needs a majority of both the old
 // and the new voters (as in Raft's joint consensus). Once a master holds the lease under that version, and a majority
 // of the old voters knows it, no lease under an older one exists or can be granted. [Node.IsSettled] reports that, and
-// the holder completes the change in the ledger.
+// the holder completes the change in the ledger. If none does, the coordinator completes it, but only some time after
+// those old voters that may have missed the joint version have ceased to be a majority.
 //
 // # Guarantee
 //
 // No two nodes have the address at once, under any loss, delay, duplication, partition or restart, provided that:
 //   - the rates of their monotonic clocks differ by at most 5 %;
+//   - a voter that was removed from the site during a change has stopped, or knows of its removal;
 //   - a new holder waits for [ProbeDuration] before it assigns the address;
 //   - the agent is not stopped between its call of [Lease.Lifetime] and its next system call, which assigns the address.
 //     Linux has no absolute deadline for an address. After such a stop, the agent removes the address again at once;

@@ -297,7 +297,6 @@ func TestNode_LeavingHolderKeepsAddressIfNoOtherServes(t *testing.T) {
 func newSoleMaster(t *testing.T, seed uint64) (*sim, *machine) {
 	s := newSim(t, seed, ids{"a", "b", "c"}, ids{"a"})
 	sole := s.machine("a")
-	sole.ledgerVoters = ids{"a"}
 	s.setMasters(ids{"a"})
 	s.run(time.Minute)
 	require.Equal(t, forever, sole.until, s.name)
@@ -324,40 +323,12 @@ func TestNode_SoleVoterNeedsNoMasterThatDoesNotVote(t *testing.T) {
 	s.requireStays(time.Minute)
 }
 
-// The sole voter promotes two masters, and is lost before the record names them. Their coordinator forces the change.
-func TestNode_SoleVoterYieldsToVotersThatItPromoted(t *testing.T) {
-	all := ids{"a", "b", "c"}
-	for name, fault := range map[string]func(*sim, *machine){
-		"partition":     func(s *sim, m *machine) { s.isolate(m.id) },
-		"crashed agent": (*sim).crash,
-		"frozen agent":  (*sim).freeze,
-		"partition and restart": func(s *sim, m *machine) {
-			s.isolate(m.id)
-			s.crash(m)
-			s.start(m)
-		},
-	} {
-		for seed := range uint64(50) {
-			s, sole := newSoleMaster(t, seed)
-			s.name = name + ", " + s.name
-			s.setMasters(all)
-			sole.ledgerVoters = all
-			if seed%2 == 0 { // otherwise the fault comes before the agent has noticed
-				s.setFitness(sole, ready)
-				s.requireStays(s.upTo(5 * time.Second))
-			}
-			fault(s, sole)
-			sole.lacksLedger = true
-			s.setFitness(sole, ready)
-
-			s.commit(roles.VIP{Voters: ids{"a"}, Next: all})
-			s.run(15 * time.Second)
-			s.commit(roles.VIP{Voters: all})
-			s.requireMovesWithin(3*time.Second, sole)
-			s.thaw(sole)
-			s.requireStays(20 * time.Second)
-		}
-	}
+// A permanent address would outlast the removal of a master whose agent has stopped.
+func TestNode_SoleMastersLeaseExpiresOnceThereIsAnotherMaster(t *testing.T) {
+	s, sole := newSoleMaster(t, 1)
+	s.setMasters(ids{"a", "b"})
+	s.requireStays(5 * time.Second)
+	require.Less(t, sole.until, forever)
 }
 
 func TestNode_KeepsAddressWhileVotersChange(t *testing.T) {

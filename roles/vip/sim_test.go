@@ -41,13 +41,11 @@ type sim struct {
 
 // machine is a master, or the witness, and its kernel.
 type machine struct {
-	id      roles.NodeID
-	rate    float64 // of its clock
-	fitness Fitness
-	stored  Config // its copy of the ledger, which survives a restart
-	// ledgerVoters are those of its Raft configuration, if a test sets them.
-	ledgerVoters []roles.NodeID
-	lacksLedger  bool // it learns no further records
+	id          roles.NodeID
+	rate        float64 // of its clock
+	fitness     Fitness
+	stored      Config // its copy of the ledger, which survives a restart
+	lacksLedger bool   // it learns no further records
 
 	node   *Node // nil on the witness
 	voter  Voter // of the witness
@@ -60,8 +58,6 @@ type machine struct {
 	assigned bool          // by the running agent
 	until    time.Duration // when the kernel removes the address
 }
-
-func (m *machine) config() Config { return m.stored.WithLedgerVoters(m.ledgerVoters) }
 
 const forever = time.Duration(1 << 62)
 
@@ -140,7 +136,7 @@ func (s *sim) start(m *machine) {
 	}
 	now := s.clock(m)
 	m.node = NewNode(now, m.id, s.random.Uint64)
-	m.node.Configure(now, m.config(), m.fitness)
+	m.node.Configure(now, m.stored, m.fitness)
 	if m.until == forever {
 		m.node.Resume(now)
 		m.lease, m.assigned, m.probedAt = m.node.Lease(), true, now
@@ -222,7 +218,7 @@ func (s *sim) step(m *machine, call func(now time.Time)) {
 		call(now)
 		return
 	}
-	m.node.Configure(now, m.config(), m.fitness)
+	m.node.Configure(now, m.stored, m.fitness)
 	call(now)
 	s.applyLease(m, now)
 	for _, e := range m.node.TakeMessages() {

@@ -57,19 +57,14 @@ func (c *Controller) enrol(ctx context.Context, client *witness.Client, masters 
 }
 
 // canPrepare reports whether this master belongs to a pair that can get a new tiebreaker now. That takes both masters.
-// No former master may still vote, in the ledger or for the virtual IP: it could form a second majority.
+// No former master may still vote, in the ledger: it could form a second majority.
 func canPrepare(s *site.Snapshot) bool {
 	if !s.State.NeedsTiebreaker() || !s.IsMaster() {
 		return false
 	}
-	vip, _, _ := roles.Read[roles.VIP](s.View, roles.KeyVIP) // its own controller reports the error
-	voters := slices.Concat(vip.Value.Voters, site.NodeIDs(s.Voters))
-	isFormerMaster := func(id roles.NodeID) bool {
-		_, isWitness := roles.ParseWitnessVoter(id)
-		return !isWitness && !s.State.Roles[id].IsMaster()
-	}
+	isFormerMaster := func(id roles.NodeID) bool { return !s.State.Roles[id].IsMaster() }
 	isLeaving := func(id roles.NodeID) bool { return !s.IsOnline(id) || s.State.Replacement.Stops(id) }
-	return !slices.ContainsFunc(s.State.Masters(), isLeaving) && !slices.ContainsFunc(voters, isFormerMaster)
+	return !slices.ContainsFunc(s.State.Masters(), isLeaving) && !slices.ContainsFunc(site.NodeIDs(s.Voters), isFormerMaster)
 }
 
 // isOutdated reports whether the recorded tiebreaker, which may be none, should be replaced.

@@ -8,8 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/peer"
-
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
@@ -27,8 +25,8 @@ const (
 	// downReportDelay is how long no master may have the address before that is reported. It outlasts a failover, and
 	// the gossip that tells the other nodes of it.
 	downReportDelay = 10 * time.Second
-	// changeTimeout is how long the coordinator waits for a holder to complete a change of the voters. None can if
-	// most of the old voters are gone permanently. The coordinator then has had quorum without them for that long.
+	// changeTimeout is how long the coordinator waits for a holder to complete a change of the voters, once no lease
+	// can be granted under an older version. It outlasts any such lease.
 	changeTimeout = 15 * time.Second
 )
 
@@ -41,8 +39,6 @@ type Site interface {
 // Replica is this node's part in the ledger; *ledger.Ledger implements it.
 type Replica interface {
 	Status() ledger.Status
-	// Voters never waits for the disk.
-	Voters() []peer.ID
 }
 
 // Controller keeps the site's virtual IP on one master, which leases it from a majority of the masters. It needs both
@@ -72,7 +68,7 @@ type Controller struct {
 	facts         site.VIPFacts
 }
 
-// voterChange is a change of the voters that the coordinator has been observing.
+// voterChange is a change of the voters whose changeTimeout is running.
 type voterChange struct {
 	version uint64
 	since   time.Time
@@ -102,9 +98,12 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controlle
 	}
 	o := c.exchange(in)
 	c.recordMove(o.assigned)
-	c.setFacts(site.VIPFacts{Assigned: o.assigned.IsValid(), Reach: in.fitness.Reach, Problem: o.problem(address, linkErr)})
-
+	facts := site.VIPFacts{Assigned: o.assigned.IsValid(), Reach: in.fitness.Reach, Problem: o.problem(address, linkErr)}
 	record, _, err := roles.Read[roles.VIP](s.View, roles.KeyVIP)
+	if slices.Contains(record.Value.Voters, s.Self) {
+		facts.Version = record.Index
+	}
+	c.setFacts(facts)
 	if err != nil {
 		return controller.Result{Next: observeInterval}, err
 	}
@@ -223,22 +222,38 @@ func (c *Controller) updateVoters(ctx context.Context, s *site.Snapshot, record 
 	return nil
 }
 
-// planVoters returns the record that the coordinator wants next.
+// planVoters returns the record that the coordinator wants next. It completes a change itself if no holder does.
 func (c *Controller) planVoters(s *site.Snapshot, record roles.Record[roles.VIP]) roles.VIP {
-	if c.change.version != record.Index {
+	current, replica := record.Value, c.Replica.Status()
+	wanted := wantedVoters(s, replica)
+	switch {
+	case record.Index == 0, slices.Equal(wanted, current.Voters):
+		return roles.VIP{Voters: wanted}
+	case !slices.Equal(wanted, current.Next), mayGrantOutdatedLease(s, record, replica):
+		c.change = voterChange{}
+	case c.change.version != record.Index:
 		c.change = voterChange{version: record.Index, since: time.Now()}
-	}
-	current := record.Value
-	wanted := wantedVoters(s, c.Replica.Status())
-	isOverdue := slices.Equal(wanted, current.Next) && time.Since(c.change.since) >= changeTimeout
-	if record.Index == 0 || isOverdue || slices.Equal(wanted, current.Voters) {
+	case time.Since(c.change.since) >= changeTimeout:
 		return roles.VIP{Voters: wanted}
 	}
 	return roles.VIP{Voters: current.Voters, Next: wanted}
 }
 
-// wantedVoters returns the voters that have a majority exactly when the ledger has quorum. That is why the coordinator
-// may force a change: a master outside its quorum has no majority either.
+// mayGrantOutdatedLease reports whether a majority of the old voters may still grant a lease under an older version
+// than the record's. The ledger's quorum does not rule that out, because its voters may have changed several times since.
+func mayGrantOutdatedLease(s *site.Snapshot, record roles.Record[roles.VIP], replica ledger.Status) bool {
+	refuses := func(id roles.NodeID) bool {
+		if _, isWitness := roles.ParseWitnessVoter(id); isWitness {
+			return replica.Solo // it then grants nothing to the other master
+		}
+		f, _ := s.Facts(id)
+		return f.VIP.Version == record.Index || roles.HasLeft(s.View, id)
+	}
+	voters := record.Value.Voters
+	return len(slices.DeleteFunc(slices.Clone(voters), refuses)) > len(voters)/2
+}
+
+// wantedVoters returns the voters that have a majority exactly when the ledger has quorum.
 func wantedVoters(s *site.Snapshot, replica ledger.Status) []roles.NodeID {
 	voters := site.NodeIDs(s.Voters)
 	isAnyOffline := slices.ContainsFunc(voters, func(id roles.NodeID) bool { return !s.IsOnline(id) })
@@ -287,7 +302,8 @@ func (c *Controller) ReportFacts(f *site.Facts) {
 func (c *Controller) setFacts(f site.VIPFacts) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if f.Assigned != c.facts.Assigned || f.Reach != c.facts.Reach || !f.Problem.Equal(c.facts.Problem) {
+	isSameState := f.Assigned == c.facts.Assigned && f.Reach == c.facts.Reach && f.Version == c.facts.Version
+	if !isSameState || !f.Problem.Equal(c.facts.Problem) {
 		c.facts = f
 		c.Changed()
 	}

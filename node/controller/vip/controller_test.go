@@ -22,6 +22,7 @@ import (
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 	lease "github.com/muster-edge/muster/roles/vip"
 )
@@ -126,25 +127,10 @@ func (w fakeWitness) AskForVIP(_ context.Context, _ int, m lease.Message) (lease
 
 type fakeReplica struct {
 	Yielded, TiebreakerVotes bool
-
-	mu     sync.Mutex
-	voters []peer.ID
 }
 
 func (r *fakeReplica) Status() ledger.Status {
 	return ledger.Status{Yielded: r.Yielded, TiebreakerVotes: r.TiebreakerVotes}
-}
-
-func (r *fakeReplica) Voters() []peer.ID {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.voters
-}
-
-func (r *fakeReplica) addVoter(id peer.ID) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.voters = append(r.voters, id)
 }
 
 // rig runs the controller of a site's only master, which is its coordinator.
@@ -424,30 +410,68 @@ func TestController_HoldsAddressOnlyWithMajority(t *testing.T) {
 	})
 }
 
-func TestController_SoleVoterNeedsLedgersNewVoters(t *testing.T) {
+func TestController_ReplacesLostMajorityOnlyOnceItIsRemoved(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
-		r.replica.addVoter(r.Ledger.Voters()[0])
-		r.run(settle)
-		require.Equal(t, iface.Permanent, r.kernel.state().seconds)
-
-		r.replica.addVoter(controllertest.NewIdentity(t).ID())
-		r.run(lease.LeaseDuration + time.Second)
-		require.Equal(t, roles.VIP{Voters: []roles.NodeID{r.Self}}, r.record())
-		require.Zero(t, r.kernel.state().address)
-	})
-}
-
-func TestController_ReplacesVotersThatAreGone(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
-		r.voters = []peer.ID{controllertest.NewIdentity(t).ID()}
+		lost := controllertest.NewIdentity(t).ID()
+		r.voters = []peer.ID{lost}
 		r.run(settle)
 		r.voters = nil
+		require.Equal(t, []condition.Code{condition.VIPWithoutMajority}, r.run(10*changeTimeout))
+		require.Zero(t, r.kernel.state().address, "the old voter may be running")
+
+		_, err := site.Commit(t.Context(), r.Ledger, roles.RemovedKey(site.NodeID(lost)), roles.Record[roles.Removed]{}, decisions.Txn{})
+		require.NoError(t, err)
 		r.run(changeTimeout - time.Second)
-		require.Zero(t, r.kernel.state().address)
+		require.Zero(t, r.kernel.state().address, "its last lease may not have expired")
 		r.run(settle)
 		require.Equal(t, roles.VIP{Voters: []roles.NodeID{r.Self}}, r.record())
 		require.Equal(t, address, r.kernel.state().address)
 	})
+}
+
+// No master holds the lease, so none completes the change.
+func TestController_CompletesChangeThatOldVotersHaveStored(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.run(settle)
+		r.stop()
+		r.addSecondMaster()
+		r.run(changeTimeout)
+		require.Len(t, r.record().Voters, 1)
+		r.run(settle)
+		require.Len(t, r.record().Voters, 3)
+	})
+}
+
+func TestMayGrantOutdatedLease_CountsVotersWithoutEvidence(t *testing.T) {
+	s := controllertest.NewLANSite(t)
+	const version = 7
+	report := func(name string, version uint64) roles.NodeID {
+		id := s.Join(name, roles.Worker)
+		s.Publish(name, site.Facts{VIP: site.VIPFacts{Version: version}})
+		return id
+	}
+	informed, alsoInformed, behind := report("a", version), report("b", version), report("c", version-1)
+	silent, removed, revoked, w := s.Join("d", roles.Worker), s.ID("e"), s.ID("f"), roles.WitnessVoter(1)
+	s.Put(roles.RemovedKey(removed), roles.Removed{})
+	s.Put(roles.RevokedKey(revoked), roles.Revoked{})
+	type ids = []roles.NodeID
+	for name, test := range map[string]struct {
+		voters       ids
+		isSolo, want bool
+	}{
+		"two of three have missed it":          {ids{informed, behind, silent}, false, true},
+		"one of three has missed it":           {ids{informed, alsoInformed, silent}, false, false},
+		"one of two has missed it":             {ids{informed, silent}, false, false},
+		"the sole voter has missed it":         {ids{silent}, false, true},
+		"one of the two was removed":           {ids{informed, behind, removed}, false, false},
+		"one of the two was revoked":           {ids{informed, behind, revoked}, false, false},
+		"the witness may serve the other":      {ids{informed, behind, w}, false, true},
+		"the witness serves only this master":  {ids{informed, behind, w}, true, false},
+		"two masters need no witness to grant": {ids{informed, behind, silent}, true, true},
+	} {
+		record := roles.Record[roles.VIP]{Index: version, Value: roles.VIP{Voters: test.voters}}
+		require.Equal(t, test.want, mayGrantOutdatedLease(s.SnapshotOf("m1"), record, ledger.Status{Solo: test.isSolo}), name)
+	}
 }
 
 func TestWantedVoters_FollowLedgerQuorum(t *testing.T) {

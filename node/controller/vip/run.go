@@ -10,7 +10,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 	lease "github.com/muster-edge/muster/roles/vip"
@@ -129,7 +128,7 @@ func (r *runner) configure() {
 		r.config = readConfig(view, state)
 	}
 	in := r.currentInputs()
-	config := r.config.WithLedgerVoters(site.NodeIDs(r.Replica.Voters()))
+	config := r.config
 	if in.abstains {
 		config.Candidates = nil
 	}
