@@ -72,6 +72,9 @@ type Health struct {
 	Drained bool
 	// Voter means that the member is a ledger voter. Only the coordinator knows this.
 	Voter bool
+	// WitnessReachable means that the member is a master that has recently had an answer from the site's configured
+	// witness. Masters ask it while they have a tiebreaker, and while a site that is configured for two has more.
+	WitnessReachable bool
 	// Stopped means that the member reports K3s as stopped.
 	Stopped bool
 	// Corrupt means that the member's datastore is corrupt. A master can start again only after wiping it.

@@ -312,6 +312,8 @@ func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.
 		n.health.HoldsLease, n.health.NoFacts = s.holdsActiveLease(node, n), !n.hasFacts
 		if n.hasFacts {
 			n.applyFacts(s.State, level)
+			isLiveMaster := n.health.Alive && s.State.Roles[node].IsMaster()
+			n.health.WitnessReachable = isLiveMaster && n.facts.Witness.IsFrom(s.State.Policy.Witness)
 			if k := n.facts.Kubernetes; k.Serving && s.State.Roles[node].IsMaster() {
 				serving[k.SharedSettings] = true
 			}

@@ -38,6 +38,8 @@ type Controller struct {
 
 	vote  atomic.Pointer[voteClient] // nil unless a tiebreaker serves this master
 	alone atomic.Bool                // this master's etcd has writes that the other lacks
+	// answer is nil unless the last request to the witness has succeeded.
+	answer atomic.Pointer[answer]
 
 	isBehind     bool      // the other master's etcd has writes that this one lacks
 	nextPoll     time.Time // when to poll the witness next
@@ -45,9 +47,18 @@ type Controller struct {
 	lastResponse time.Time // when the witness last responded
 	witnessErr   error     // the error of the last poll
 
+	announced site.WitnessFacts // in the last run
+
 	nonce         string    // of the tiebreakers that this process creates
 	unlistedSince time.Time // since when etcd has not listed the third member
 	replacedAt    time.Time // when this master last replaced a broken tiebreaker
+}
+
+// answer is a witness's response to a request about a tiebreaker, or to an enrolment if tiebreaker is 0.
+type answer struct {
+	witness    string // its connection string
+	tiebreaker int
+	at         time.Time
 }
 
 // voteClient accesses the state of tiebreaker n, and records when that state is lost.
@@ -92,12 +103,28 @@ const (
 	minReplaceInterval = 10 * time.Minute
 	// witnessWarningDelay is how long the witness may be unresponsive before a warning is reported.
 	witnessWarningDelay = 2 * time.Minute
+	// maxAnswerAge is how long an answer counts if this controller is blocked, and does not poll again.
+	maxAnswerAge = 2 * witnessPollInterval
 )
 
-// ReportFacts adds whether this node's etcd or ledger is running without the other master. This fact is not part of
-// the result, because the ledger goes solo on its own, even while a run waits for the witness or for etcd.
+// ReportFacts adds whether this node's etcd or ledger is running without the other master, and the witness's last answer.
+// These facts are not part of the result, because they change even while a run waits for the witness or for etcd.
 func (c *Controller) ReportFacts(f *site.Facts) {
 	f.Kubernetes.Degraded = c.alone.Load() || c.Replica.Status().Solo
+	f.Witness = c.witnessFacts(maxAnswerAge)
+}
+
+// witnessFacts describes the witness's last answer, unless that is older than age.
+func (c *Controller) witnessFacts(age time.Duration) site.WitnessFacts {
+	a := c.answer.Load()
+	if a == nil || time.Since(a.at) >= age {
+		return site.WitnessFacts{}
+	}
+	f := site.WitnessFacts{Checksum: site.WitnessChecksum(a.witness)}
+	if status := c.Replica.Status(); status.TiebreakerVotes && status.Tiebreaker == a.tiebreaker {
+		f.Tiebreaker = a.tiebreaker
+	}
+	return f
 }
 
 // AskForVIP sends a message of the virtual IP's lease to the witness of tiebreaker n. It is safe for concurrent use.
@@ -116,12 +143,20 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controlle
 		vote = *s.State.Tiebreaker
 	}
 	conditions, voteErr := c.useVote(ctx, s, vote)
-	if canPrepare(s) && c.isOutdated(s, vote) {
-		var err error
-		if next, err = c.prepare(ctx, s, vote.N+1); err != nil {
-			address := roles.Tiebreaker{Witness: s.State.Policy.Witness}.WitnessAddress()
-			conditions = append(conditions, condition.WitnessEnrolmentFailed.New("address", address, "error", err))
-		}
+	var enrolErr error
+	switch {
+	case canPrepare(s) && c.isOutdated(s, vote):
+		next, enrolErr = c.prepare(ctx, s, vote.N+1)
+	case isShrinkingToPair(s) && !vote.Serves(s.Self):
+		enrolErr = c.tryWitness(ctx, s)
+	}
+	if enrolErr != nil {
+		address := roles.Tiebreaker{Witness: s.State.Policy.Witness}.WitnessAddress()
+		conditions = append(conditions, condition.WitnessEnrolmentFailed.New("address", address, "error", enrolErr))
+	}
+	if f := c.witnessFacts(maxAnswerAge); f != c.announced {
+		c.announced = f
+		c.Changed()
 	}
 	var advanceErr error
 	if s.IsCoordinator() {
@@ -130,7 +165,8 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controlle
 	err := errors.Join(voteErr, advanceErr, c.Locator.commitRequest(ctx, s, c.Replica.Status().HasQuorum))
 	result := controller.Result{Conditions: conditions}
 	usesTiebreaker := s.IsMaster() && (s.State.Tiebreaker.IsAssigned() || s.State.NeedsTiebreaker())
-	if usesTiebreaker || len(conditions) > 0 || err != nil {
+	usesWitness := usesTiebreaker || isShrinkingToPair(s)
+	if usesWitness || len(conditions) > 0 || err != nil {
 		result.Next = witnessFastPollInterval
 	}
 	return result, err
@@ -201,10 +237,11 @@ func (c *Controller) monitor(ctx context.Context, s *site.Snapshot, vote roles.T
 		if len(candidates) > 1 {
 			err = c.relocate(ctx, client, vote)
 		}
-		c.poll(ctx, s, client)
+		c.poll(ctx, s, client, vote)
 		c.nextPoll = time.Now().Add(c.pollInterval(s))
 	}
 	if client.isLost() {
+		c.answer.Store(nil)
 		return condition.TiebreakerStateLost.New("address", vote.WitnessAddress()).List(), err
 	}
 	conditions := c.checkWitness(s, vote).List()
@@ -239,7 +276,7 @@ func (c *Controller) pollInterval(s *site.Snapshot) time.Duration {
 
 // poll reads the tiebreaker's state. It enrols again if the witness no longer admits this master, as after a rotation of
 // the token.
-func (c *Controller) poll(ctx context.Context, s *site.Snapshot, client *voteClient) {
+func (c *Controller) poll(ctx context.Context, s *site.Snapshot, client *voteClient, vote roles.Tiebreaker) {
 	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
 	defer cancel()
 	read := witness.Request{Op: witness.OpPreVote} // it changes nothing
@@ -250,9 +287,13 @@ func (c *Controller) poll(ctx context.Context, s *site.Snapshot, client *voteCli
 		}
 	}
 	if c.witnessErr = err; err != nil {
+		c.answer.Store(nil)
 		return
 	}
 	c.lastResponse = time.Now()
+	if !client.isLost() {
+		c.answer.Store(&answer{witness: vote.Witness, tiebreaker: vote.N, at: c.lastResponse})
+	}
 	isSolo, isInSync := resp.Votes[witness.LogEtcd].Solo, resp.IsInSync(string(s.Self))
 	c.isBehind = isSolo && !isInSync
 	if alone := isSolo && isInSync; c.alone.Swap(alone) != alone {

@@ -247,3 +247,57 @@ func TestTiebreaker_ReportsWitnessConditions(t *testing.T) {
 		require.Equal(t, c.want, c.controller.checkWitness(s.SnapshotOf("m1"), vote).Code, name)
 	}
 }
+
+func reportedAnswer(c *Controller) site.WitnessFacts {
+	var f site.Facts
+	c.ReportFacts(&f)
+	return f.Witness
+}
+
+func TestTiebreaker_IsReportedOnlyWhileWitnessAnswers(t *testing.T) {
+	s := newPairSite(t)
+	c, vote := s.controller("m1"), s.assign("")
+	poll := func() site.WitnessFacts {
+		c.nextPoll = time.Time{}
+		_, err := c.useVote(t.Context(), s.SnapshotOf("m1"), vote)
+		require.NoError(t, err)
+		return reportedAnswer(c)
+	}
+	require.Zero(t, reportedAnswer(c), "it has not been asked")
+	require.True(t, poll().IsFrom(vote.Witness))
+	require.Zero(t, poll().Tiebreaker, "the ledger does not count it yet")
+	s.inRaft = 1
+	require.Equal(t, 1, poll().Tiebreaker)
+
+	c.answer.Load().at = time.Now().Add(-maxAnswerAge)
+	require.Zero(t, reportedAnswer(c), "the answer is stale")
+	require.Equal(t, 1, poll().Tiebreaker)
+	c.vote.Load().SetAddress(deadAddress)
+	require.Zero(t, poll())
+	c.vote.Load().SetAddress(vote.WitnessAddress())
+	require.Equal(t, 1, poll().Tiebreaker)
+	require.NoError(t, clientFor(t, vote, s.Identity("m2")).Delete(t.Context()))
+	require.Zero(t, poll(), "it has lost the state")
+}
+
+func TestTiebreaker_ThreeMastersTryWitnessBeforeTheyBecomeTwo(t *testing.T) {
+	s := newPairSite(t)
+	s.Join("m3", roles.MasterHA)
+	c := s.controller("m1")
+	isReachable := func() bool {
+		s.Publish("m1", site.Facts{Hostname: "m1", Witness: reportedAnswer(c)})
+		return s.SnapshotOf("m1").Health(time.Now())[s.ID("m1")].WitnessReachable
+	}
+	require.False(t, isReachable())
+	result, err := c.Reconcile(t.Context(), s.SnapshotOf("m1"))
+	require.NoError(t, err)
+	require.Empty(t, result.Conditions)
+	require.True(t, isReachable())
+
+	s.setPolicy("witness", lineAt(s.witness.Witness, deadAddress))
+	require.False(t, isReachable(), "the answer is from the previous witness")
+	result, err = c.Reconcile(t.Context(), s.SnapshotOf("m1"))
+	require.NoError(t, err)
+	require.Equal(t, []condition.Code{condition.WitnessEnrolmentFailed}, result.Conditions.Codes())
+	require.False(t, isReachable())
+}

@@ -56,6 +56,33 @@ func (c *Controller) enrol(ctx context.Context, client *witness.Client, masters 
 	return client.Enrol(ctx, c.Tokens.Current(), masters)
 }
 
+// isShrinkingToPair reports whether this is one of more than two masters, in a site that is configured for two.
+func isShrinkingToPair(s *site.Snapshot) bool {
+	return s.IsMaster() && s.State.Policy.MasterCount() == 2 && len(s.State.Masters()) > 2
+}
+
+// tryWitness enrols this master with the policy's witness, at most once per witnessPollInterval if that succeeds.
+// The site keeps its third master until then, because the pair could not get a tiebreaker.
+func (c *Controller) tryWitness(ctx context.Context, s *site.Snapshot) error {
+	line := s.State.Policy.Witness
+	if c.witnessFacts(witnessPollInterval).IsFrom(line) {
+		return nil
+	}
+	// An enrolment does not depend on the masters that the credential names.
+	spec, credential, err := credentialFor(roles.Tiebreaker{Masters: [2]roles.NodeID(s.State.Masters()), Witness: line}, c.Identity)
+	if err != nil {
+		return err
+	}
+	client := witness.NewClient(spec, credential)
+	defer client.Close()
+	if _, err := c.enrol(ctx, client, nil); err != nil {
+		c.answer.Store(nil)
+		return err
+	}
+	c.answer.Store(&answer{witness: line, at: time.Now()})
+	return nil
+}
+
 // canPrepare reports whether this master belongs to a pair that can get a new tiebreaker now. That takes both masters.
 // No former master may still vote, in the ledger: it could form a second majority.
 func canPrepare(s *site.Snapshot) bool {
