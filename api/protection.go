@@ -48,7 +48,7 @@ func (t FaultTolerance) String() string {
 	case t.PlainMajority:
 		return "none. Quorum requires both masters. Add a machine, or set `p2p.masters: 2` with a witness, or `p2p.masters: 1`."
 	}
-	return "none. The tiebreaker is not active yet."
+	return "none. The tiebreaker is not active yet, or a master does not reach the witness."
 }
 
 // DiskEncryption identifies how a machine's disk is encrypted.

@@ -135,7 +135,7 @@ var (
 	})
 	WitnessNotVoting = define(Definition{
 		Code: "WitnessNotVoting", Type: TypeTiebreakerDegraded, Severity: Warning, SiteWide: true,
-		Message: "The site's witness does not vote yet, so the site may not survive the loss of a master.",
+		Message: "The site's witness does not vote, so the site may not survive the loss of a master.",
 		Remedy: Advise("If this lasts, check that both masters are online and can reach the witness. If it was installed " +
 			"again, switch off the old server."),
 	})

@@ -16,10 +16,11 @@ var (
 		Code: "RestartAwaitsQuorum", Type: TypeRestartPending, Severity: Pending,
 		Message: "The masters cannot grant a restart lease without quorum. K3s keeps running until they can.",
 	})
-	RestartAwaitsTiebreaker = define(Definition{
-		Code: "RestartAwaitsTiebreaker", Type: TypeRestartPending, Severity: Pending,
-		Message: "The restart is waiting for the tiebreaker. Without it, writes would stop until this master is back.",
-		Remedy:  rebootWithoutGates,
+	RestartAwaitsRedundancy = define(Definition{
+		Code: "RestartAwaitsRedundancy", Type: TypeRestartPending, Severity: Pending,
+		Message: "The restart is waiting, because the site would have no quorum without this master. With two masters, " +
+			"the other one must reach the witness.",
+		Remedy: rebootWithoutGates,
 	})
 	RestartHookFailed = define(Definition{
 		Code: "RestartHookFailed", Type: TypeRestartPending, Severity: Pending,

@@ -28,8 +28,9 @@ func newRebootCommand() *cobra.Command {
 		Short: "Reboot this node when it is safe for the site",
 		Long: `Queue a coordinated reboot of this node. Nodes reboot one at a time, each after
 the previous one is healthy again; a master reboots only while all other masters
-are healthy. The reboot waits for upgrade.window and for the end of a pause. The
-command returns immediately. ` + "`muster why`" + ` shows what the reboot is waiting for.
+are healthy. The reboot waits for upgrade.window, for the end of a pause and, with
+two masters, for their witness. The command returns immediately. ` + "`muster why`" + `
+shows what the reboot is waiting for.
 
 A machine that is not part of a site reboots immediately. To bypass coordination,
 use ` + "`systemctl reboot`" + `.`,
@@ -39,7 +40,7 @@ use ` + "`systemctl reboot`" + `.`,
 	})
 	c.Flags().BoolVar(&req.Cancel, "cancel", false, "cancel a queued reboot")
 	c.Flags().BoolVar(&req.Force, "force", false, "reboot even into an image that another node rolled back from")
-	c.Flags().BoolVar(&req.Now, "now", false, "reboot even outside the maintenance window, and while the site is paused")
+	c.Flags().BoolVar(&req.Now, "now", false, "do not wait for the maintenance window, the end of a pause or the witness")
 	c.Flags().BoolVar(&req.IgnoreBudgets, "ignore-budgets", false,
 		"override PodDisruptionBudgets for an hour; a reboot that one is holding up goes ahead instead of a new one")
 	c.MarkFlagsMutuallyExclusive("cancel", "force")

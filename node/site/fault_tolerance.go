@@ -10,24 +10,85 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// FaultTolerance returns which failures of masters the site survives now. Only a master's status lists the voters.
+// MayStop reports whether the ledger and etcd keep their quorum if a node stops now. Restarts, shutdowns and the reported
+// fault tolerance all follow from it. Only a master's status lists the voters.
+func (s *Snapshot) MayStop(id roles.NodeID, status ledger.Status) bool {
+	return !s.State.Roles[id].IsMaster() || s.spareVotes(id, status) >= 0
+}
+
+// spareVotes returns by how many votes the site exceeds quorum without one of its masters. A vote counts only with
+// current evidence: a tiebreaker's record does not show that its witness is up.
+func (s *Snapshot) spareVotes(without roles.NodeID, status ledger.Status) int {
+	masters := s.State.Masters()
+	votes, tiebreaker := 0, 0
+	for _, id := range masters {
+		if id == without || s.masterState(id, status) != masterVoting {
+			continue
+		}
+		votes++
+		if s.reachesTiebreaker(id) {
+			tiebreaker = 1
+		}
+	}
+	quorum := (len(masters)+s.State.TiebreakerVotes())/2 + 1
+	return votes + tiebreaker - quorum
+}
+
+// masterState is what a master contributes to quorum.
+type masterState int
+
+const (
+	masterOffline masterState = iota // or shutting down
+	masterUnready                    // its Kubernetes does not serve
+	masterLagging                    // it lacks a vote or data
+	masterVoting
+)
+
+func (s *Snapshot) masterState(id roles.NodeID, status ledger.Status) masterState {
+	f, live := s.LiveFacts(id)
+	isThisNode := func(voter peer.ID) bool { return NodeID(voter) == id }
+	votes := !status.Voter || slices.ContainsFunc(status.Voters, isThisNode)
+	switch {
+	case !live || f.ShutDown:
+		return masterOffline
+	case s.State.Policy.Kubernetes && !f.Kubernetes.Serving:
+		return masterUnready
+	case !votes, IsJoiningEtcd(s.State, s.nodes.all()[id].health), s.IsLagging(id):
+		return masterLagging
+	}
+	return masterVoting
+}
+
+// reachesTiebreaker reports whether a tiebreaker votes in both etcd and the ledger, and its witness answers a master.
+func (s *Snapshot) reachesTiebreaker(id roles.NodeID) bool {
+	t := s.State.Tiebreaker
+	if !t.IsAssigned() || s.State.HasFormerTiebreaker() {
+		return false
+	}
+	f, _ := s.LiveFacts(id)
+	inEtcd := t.Joined || !s.State.UsesEtcd()
+	return inEtcd && f.Witness.Tiebreaker == t.N
+}
+
+// ExpectsRedundancy reports whether any master may stop once all is healthy. That is never so for a sole master, nor for
+// two that get no tiebreaker, so their restarts have nothing to wait for.
+func (s *Snapshot) ExpectsRedundancy() bool {
+	return len(s.State.Masters()) > 2 || s.State.NeedsTiebreaker() || s.State.Tiebreaker.IsAssigned()
+}
+
+// FaultTolerance returns which failures of masters the site survives now. Failures is 0 unless each master
+// [Snapshot.MayStop].
 func (s *Snapshot) FaultTolerance(status ledger.Status) api.FaultTolerance {
 	masters := s.State.Masters()
-	t := api.FaultTolerance{Masters: len(masters)}
+	t := api.FaultTolerance{Failures: len(masters), Masters: len(masters)}
 	for _, id := range masters {
-		f, live := s.LiveFacts(id)
-		if !live || f.ShutDown {
-			continue
-		}
-		if s.State.Policy.Kubernetes && !f.Kubernetes.Serving {
+		t.Failures = min(t.Failures, max(0, 1+s.spareVotes(id, status)))
+		switch s.masterState(id, status) {
+		case masterUnready:
 			t.Unready++
-			continue
-		}
-		isThisNode := func(voter peer.ID) bool { return NodeID(voter) == id }
-		votes := !status.Voter || slices.ContainsFunc(status.Voters, isThisNode)
-		if !votes || IsJoiningEtcd(s.State, s.nodes.all()[id].health) || s.IsLagging(id) {
+		case masterLagging:
 			t.Lagging = s.State.DisplayName(id)
-		} else {
+		case masterVoting:
 			t.Online++
 		}
 	}
@@ -35,30 +96,12 @@ func (s *Snapshot) FaultTolerance(status ledger.Status) api.FaultTolerance {
 		if f, _ := s.Facts(masters[0]); f.Kubernetes.Backup.Node != "" {
 			t.BackupNode, t.BackupTime = s.State.DisplayName(f.Kubernetes.Backup.Node), f.Kubernetes.Backup.CreatedAt
 		}
-		return t
 	}
-	tiebreakers := 0
-	if s.hasActiveTiebreaker(status) {
-		tiebreakers = 1
-	}
-	quorum := (len(masters)+tiebreakers)/2 + 1
-	t.Failures = max(0, t.Online+tiebreakers-quorum)
-	if t.Failures > 0 && tiebreakers > 0 {
+	if t.Failures > 0 && s.State.Tiebreaker.IsAssigned() {
 		t.Witness = s.State.Tiebreaker.WitnessAddress()
 	}
-	t.PlainMajority = len(masters) == 2 && s.State.Policy.MasterCount() > 2 && tiebreakers == 0
+	t.PlainMajority = len(masters) == 2 && s.State.Policy.MasterCount() > 2 && !s.ExpectsRedundancy()
 	return t
-}
-
-// hasActiveTiebreaker reports whether a tiebreaker votes in both etcd and the ledger.
-func (s *Snapshot) hasActiveTiebreaker(status ledger.Status) bool {
-	t := s.State.Tiebreaker
-	if !t.IsAssigned() || s.State.HasFormerTiebreaker() {
-		return false
-	}
-	inEtcd := t.Joined || !s.State.UsesEtcd()
-	inLedger := !status.Voter || (status.TiebreakerVotes && status.Tiebreaker == t.N)
-	return inEtcd && inLedger
 }
 
 // IsLagging reports whether another master accepts writes that this master does not have.

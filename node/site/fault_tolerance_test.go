@@ -2,19 +2,91 @@ package site
 
 import (
 	"testing"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
+const witness = "witness1-x@192.0.2.9:4849"
+
+var (
+	pair      = [2]roles.NodeID{"a", "b"}
+	witnessed = &roles.Tiebreaker{N: 1, Masters: pair, Witness: witness, EtcdMember: "f", Joined: true}
+)
+
+// siteOfMasters returns a site with the masters "a", "b" and so on, of which the first serve and reach tiebreaker 1. It is
+// configured for two masters if it has a tiebreaker, and otherwise for three.
+func siteOfMasters(masters, serve int, third *roles.Tiebreaker) *Snapshot {
+	policy := roles.DefaultPolicy()
+	policy.HA, policy.AdditionalMasters = true, 2
+	if third != nil {
+		policy.AdditionalMasters = 1
+	}
+	s := &Snapshot{Self: "a", nodes: nodeTable{byID: map[roles.NodeID]*nodeState{}}, State: roles.State{
+		Policy: policy, Tiebreaker: third, Roles: map[roles.NodeID]roles.Role{}, Names: map[roles.NodeID]string{},
+	}}
+	for i, id := range []roles.NodeID{"a", "b", "c", "d", "e"}[:masters] {
+		s.State.Members = append(s.State.Members, roles.Member{ID: id})
+		s.State.Roles[id], s.State.Names[id] = roles.MasterHA, string(id)
+		s.nodes.byID[id] = &nodeState{
+			facts:    Facts{Ready: true, Kubernetes: KubernetesFacts{Serving: true}, Witness: WitnessFacts{Tiebreaker: 1}},
+			hasFacts: true, health: roles.Health{Alive: i < serve, EtcdMember: string(id)},
+		}
+	}
+	return s
+}
+
+func TestMayStop_DecidesShutdownsAndRestarts(t *testing.T) {
+	unchanged := func(_, _ *nodeState) {}
+	for name, c := range map[string]struct {
+		site    *Snapshot
+		but     func(a, b *nodeState)
+		mayStop bool
+		reboot  condition.Code // what the reboot of "a" waits for
+	}{
+		"one master":                 {siteOfMasters(1, 1, nil), unchanged, false, ""},
+		"two that are left of three": {siteOfMasters(2, 2, nil), unchanged, false, ""},
+		"three":                      {siteOfMasters(3, 3, nil), unchanged, true, ""},
+		"three, of which one is off": {siteOfMasters(3, 2, nil), unchanged, false, condition.WaitingForOfflineMaster},
+		"three, of which this one is broken": {
+			siteOfMasters(3, 3, nil), func(a, _ *nodeState) { a.facts.Kubernetes.Serving = false }, true, "",
+		},
+		"three, of which one does not vote in etcd": {
+			siteOfMasters(3, 3, nil), func(_, b *nodeState) { b.health.EtcdLearner = true }, false, condition.RestartAwaitsRedundancy,
+		},
+		"two and a witness": {siteOfMasters(2, 2, witnessed), unchanged, true, ""},
+		"two, before their first tiebreaker": {
+			siteOfMasters(2, 2, &roles.Tiebreaker{}), unchanged, false, condition.RestartAwaitsRedundancy,
+		},
+		"only the other master reaches the witness": {
+			siteOfMasters(2, 2, witnessed), func(a, _ *nodeState) { a.facts.Witness = WitnessFacts{} }, true, "",
+		},
+		"only this master reaches the witness": {
+			siteOfMasters(2, 2, witnessed), func(_, b *nodeState) { b.facts.Witness = WitnessFacts{} }, false, condition.RestartAwaitsRedundancy,
+		},
+		"the answer is about another tiebreaker": {
+			siteOfMasters(2, 2, witnessed), func(_, b *nodeState) { b.facts.Witness.Tiebreaker = 2 }, false, condition.RestartAwaitsRedundancy,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := c.site
+			c.but(s.nodes.byID["a"], s.nodes.byID["b"])
+			require.Equal(t, c.mayStop, s.MayStop("a", ledger.Status{}))
+			require.True(t, s.MayStop("worker", ledger.Status{}))
+			s.nodes.byID["a"].facts.RestartRequest.Kind = rollout.KindReboot
+			require.Equal(t, c.reboot, rollout.RequestWaitReason(s.Rollout(time.Now()), "a").Code)
+		})
+	}
+}
+
 func TestFaultTolerance_ReportsSurvivableFailures(t *testing.T) {
-	const witness = "witness1-x@192.0.2.9:4849"
-	pair := [2]roles.NodeID{"a", "b"}
-	witnessed := &roles.Tiebreaker{N: 1, Masters: pair, Witness: witness, EtcdMember: "f", Joined: true}
 	for name, c := range map[string]struct {
 		masters int
 		serve   int // how many masters serve, from the first
@@ -25,6 +97,9 @@ func TestFaultTolerance_ReportsSurvivableFailures(t *testing.T) {
 		"one master": {1, 1, nil, api.FaultTolerance{Masters: 1, Online: 1}, nil},
 		"two masters and a witness": {
 			2, 2, witnessed, api.FaultTolerance{Failures: 1, Masters: 2, Online: 2, Witness: "192.0.2.9:4849"}, nil,
+		},
+		"one of two does not reach the witness": {
+			2, 2, witnessed, api.FaultTolerance{Masters: 2, Online: 2}, func(b *nodeState) { b.facts.Witness = WitnessFacts{} },
 		},
 		"two masters that are left of three": {2, 2, nil, api.FaultTolerance{Masters: 2, Online: 2, PlainMajority: true}, nil},
 		"the third member does not vote in etcd yet": {
@@ -55,23 +130,7 @@ func TestFaultTolerance_ReportsSurvivableFailures(t *testing.T) {
 		"five masters":               {5, 5, nil, api.FaultTolerance{Failures: 2, Masters: 5, Online: 5}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			policy := roles.DefaultPolicy()
-			policy.HA, policy.AdditionalMasters = true, 2
-			if c.third != nil {
-				policy.AdditionalMasters = 1
-			}
-			s := &Snapshot{Self: "a", nodes: nodeTable{byID: map[roles.NodeID]*nodeState{}}, State: roles.State{
-				Policy: policy, Tiebreaker: c.third, Roles: map[roles.NodeID]roles.Role{}, Names: map[roles.NodeID]string{},
-			}}
-			for i, id := range []roles.NodeID{"a", "b", "c", "d", "e"}[:c.masters] {
-				s.State.Members = append(s.State.Members, roles.Member{ID: id})
-				s.State.Roles[id], s.State.Names[id] = roles.MasterHA, string(id)
-				if i < c.serve {
-					s.nodes.byID[id] = &nodeState{
-						facts: Facts{Kubernetes: KubernetesFacts{Serving: true}}, hasFacts: true, health: roles.Health{Alive: true, EtcdMember: string(id)},
-					}
-				}
-			}
+			s := siteOfMasters(c.masters, c.serve, c.third)
 			if c.but != nil {
 				c.but(s.nodes.byID["b"])
 			}
@@ -90,9 +149,8 @@ func TestFaultTolerance_IsZeroUntilAllVotersAreActive(t *testing.T) {
 	for _, voter := range voters {
 		id := NodeID(voter)
 		s.State.Members, s.State.Roles[id] = append(s.State.Members, roles.Member{ID: id}), roles.MasterHA
-		s.nodes.byID[id] = &nodeState{hasFacts: true, health: roles.Health{Alive: true}}
+		s.nodes.byID[id] = &nodeState{facts: Facts{Witness: WitnessFacts{Tiebreaker: 2}}, hasFacts: true, health: roles.Health{Alive: true}}
 	}
-	require.Equal(t, 1, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters, Tiebreaker: 2, TiebreakerVotes: true}).Failures)
-	require.Zero(t, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters, Tiebreaker: 1, TiebreakerVotes: true}).Failures)
-	require.NotEmpty(t, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters[:1], Tiebreaker: 2, TiebreakerVotes: true}).Lagging)
+	require.Equal(t, 1, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters}).Failures)
+	require.NotEmpty(t, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters[:1]}).Lagging)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -28,12 +29,13 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 		Strategy: s.Settings.Strategy, Window: s.Settings.Window, DrainTimeout: s.Settings.DrainTimeout,
 		Release: s.Settings.Release, ReleaseSerial: s.Settings.ReleaseSerial, ReleaseFailure: s.Settings.ReleaseFailure,
 		Values: s.Settings.Values, ConfigurationPending: s.IsConfigurationPending(),
-		WithoutKubernetes: !s.State.Policy.Kubernetes, AwaitsTiebreaker: s.State.IsAwaitingTiebreaker(),
+		WithoutKubernetes: !s.State.Policy.Kubernetes,
 	}
 	if s.IsCoordinator() {
 		p.Coordinator = string(s.Self)
 	}
 	voters, watched := s.State.Voters(), WatchedNodes(s.State)
+	replica := ledger.Status{Voter: s.IsCoordinator(), Voters: s.Voters}
 	p.Machines = make([]*rollout.Machine, 0, len(watched))
 	for i, id := range watched { // the members come first
 		n, removed := s.nodes.all()[id], i < len(s.State.Members) && s.State.Members[i].Removed
@@ -44,6 +46,7 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 		m := s.machine(id, f)
 		m.Master = m.Master || slices.Contains(voters, id)
 		m.Alive = n.health.Alive && !n.health.Conflict
+		m.AwaitsRedundancy = !s.MayStop(id, replica) && s.ExpectsRedundancy()
 		if m.Master && m.Alive {
 			p.ApplicationProgress = condition.First(p.ApplicationProgress, f.Rollout.ApplicationProgress)
 			p.Workloads.Wait = condition.First(p.Workloads.Wait, f.Rollout.WorkloadWait)

@@ -45,7 +45,7 @@ func TestGatedReboots_OmitsRollbacksAndHaltedRollouts(t *testing.T) {
 	require.Contains(t, Apply(s.State, Next(s)...).Leases, "w1")
 }
 
-func TestRestart_AwaitsTiebreakerUnlessItCannotWait(t *testing.T) {
+func TestRestart_AwaitsRedundancyUnlessItCannotWait(t *testing.T) {
 	now := func(m *Machine) { m.Request.Now = true }
 	restartsK3s := func(m *Machine) {
 		m.Request.Subject = Subject{KindConfiguration, "c2"}
@@ -57,6 +57,7 @@ func TestRestart_AwaitsTiebreakerUnlessItCannotWait(t *testing.T) {
 	}{
 		"a master's reboot":           {withMachine("m2", requestsReboot), true},
 		"a master's new K3s settings": {withMachine("m2", restartsK3s), true},
+		"a master's new role":         {withMachine("m2", func(m *Machine) { m.Request.Subject = Subject{Kind: KindReassignment} }), true},
 		"the repair of a master":      {withMachine("m2", restartsK3s, func(m *Machine) { m.HealthyFor = 0 }), false},
 		"a master's certificates":     {withMachine("m2", requestsK3sRestart), false},
 		"an urgent reboot":            {withMachine("m2", requestsReboot, now), false},
@@ -67,9 +68,9 @@ func TestRestart_AwaitsTiebreakerUnlessItCannotWait(t *testing.T) {
 			s := testSite(c.change)
 			s.Machines = slices.DeleteFunc(s.Machines, func(m *Machine) bool { return m.ID == "m3" })
 			require.Len(t, Apply(s.State, Next(s)...).Leases, 1, "two masters without a tiebreaker restart one at a time")
-			s.AwaitsTiebreaker = true
+			s.machine("m2").AwaitsRedundancy = true
 			require.Equal(t, c.waits, len(Apply(s.State, Next(s)...).Leases) == 0)
-			require.Equal(t, c.waits, RequestWaitReason(s, "m2").Code == condition.RestartAwaitsTiebreaker)
+			require.Equal(t, c.waits, RequestWaitReason(s, "m2").Code == condition.RestartAwaitsRedundancy)
 		})
 	}
 }

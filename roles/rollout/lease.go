@@ -108,8 +108,6 @@ func (r restart) checkSite() condition.List {
 	switch {
 	case !r.BlockedReason.IsZero() && !completesReplacement:
 		return r.BlockedReason.List()
-	case r.AwaitsTiebreaker && r.m.Master && r.canAwaitTiebreaker():
-		return condition.RestartAwaitsTiebreaker.New().List()
 	case r.reboots() && !(r.isRollback() && YieldsToRollback(r.m.Postponement)):
 		return r.m.Postponement.About(r.m.ID).List()
 	}
@@ -121,16 +119,17 @@ func YieldsToRollback(postponement condition.Condition) bool {
 	return postponement.Code == condition.RebootAwaitsJob || postponement.Code == condition.DrainFailed
 }
 
-// canAwaitTiebreaker reports whether the restart is a planned interruption. A [KindK3sRestart] is none, because it
+// canAwaitRedundancy reports whether the restart is a planned interruption. A [KindK3sRestart] is none, because it
 // renews a certificate or a token. Nor is the repair of an unhealthy master, which the tiebreaker may be waiting for.
-func (r restart) canAwaitTiebreaker() bool {
+func (r restart) canAwaitRedundancy() bool {
 	interrupts := r.reboots() || r.requestInterruption(r.m) == InterruptionK3s
 	isUrgent := r.isRollback() || r.m.Request.Now || r.State.SkipsGates
 	return interrupts && !isUrgent && r.m.HealthyFor > 0
 }
 
 // checkQuorum keeps a master from restarting while another one is missing: masters are the voters of the ledger and
-// the members of etcd. A master's upgrade also holds up the requests of workers.
+// the members of etcd. A planned restart also waits until the site has quorum without the master, which may depend on a
+// witness. A master's upgrade also holds up the requests of workers.
 func (r restart) checkQuorum() condition.List {
 	for _, o := range r.masters() {
 		isUpgrading := r.State.Leases[o.ID].Kind == KindUpgrade
@@ -145,6 +144,9 @@ func (r restart) checkQuorum() condition.List {
 			return condition.List{condition.TypeRolloutProgressing.Pending("Waiting for master {@node} to become healthy.",
 				"node", o.ID), o.unhealthyCause().About(o.ID)}
 		}
+	}
+	if r.m.AwaitsRedundancy && r.canAwaitRedundancy() {
+		return condition.RestartAwaitsRedundancy.New().List()
 	}
 	return nil
 }

@@ -16,8 +16,6 @@ type Input struct {
 	Coordinator string
 	// BlockedReason is set while no node may restart, for example because a master is being replaced.
 	BlockedReason condition.Condition
-	// AwaitsTiebreaker means that the site's tiebreaker is not ready, so that a master's restart would stop all writes.
-	AwaitsTiebreaker bool
 	// Gate is set unless the conditions of upgrade.wait_for have just been seen to hold, or are skipped. No planned reboot
 	// gets a lease then.
 	Gate condition.Condition
@@ -90,6 +88,8 @@ type Machine struct {
 	Postponement condition.Condition
 	// Serving means that its API server responds, even if the machine is unhealthy.
 	Serving bool
+	// AwaitsRedundancy means that the site would lose quorum without this master now, but not when all is healthy.
+	AwaitsRedundancy bool
 	// Joining means that it is replacing a lost master, which completes once it is healthy. Leaving means that it is
 	// being removed from the site, so the planner does not wait for it.
 	Joining, Leaving bool

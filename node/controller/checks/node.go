@@ -70,7 +70,7 @@ func (p Ledger) Probe(ctx context.Context, _ *site.Snapshot) health.Result {
 	return health.ResultOf(WriteFailure(p.Replica.Status().WriteErr))
 }
 
-// Redundancy passes on a master that sees all masters serve and vote with current data, and reaches the witness.
+// Redundancy passes on a master that sees all masters serve and vote with current data, so that any of them may stop.
 type Redundancy struct {
 	Replica Replica
 	Status  NodeStatus
@@ -84,11 +84,13 @@ func (p Redundancy) Probe(_ context.Context, s *site.Snapshot) health.Result {
 	switch t := s.FaultTolerance(p.Replica.Status()); {
 	case t.Online < t.Masters:
 		return health.ResultOf(condition.ControlPlaneDegraded.New("ready", t.Online, "total", t.Masters))
-	case s.State.NeedsTiebreaker() && t.Witness == "":
-		return health.ResultOf(condition.WitnessNotVoting.New())
+	case t.Failures > 0 || !s.ExpectsRedundancy(): // decideRedundancy reports a lack of masters
+		return health.ResultOf()
 	}
-	// The tiebreaker's controller polls the witness. Another request would cross the uplink.
-	return resultOf(withCode(p.Status.Conditions(), condition.WitnessUnreachable, condition.TiebreakerStateLost))
+	if causes := withCode(p.Status.Conditions(), condition.WitnessUnreachable, condition.TiebreakerStateLost); len(causes) > 0 {
+		return resultOf(causes)
+	}
+	return health.ResultOf(condition.WitnessNotVoting.New())
 }
 
 // CustomTimeout limits the user's own check. A slower one fails.

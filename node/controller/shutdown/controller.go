@@ -148,7 +148,7 @@ func (c *Controller) Request(ctx context.Context, req api.ShutdownRequest) (resu
 		}
 	}
 	result.Nodes = roles.SortedNames(nodes, c.NodeName)
-	result.LosesQuorum = !req.Site && c.isNeededForQuorum(s)
+	result.LosesQuorum = !req.Site && !s.MayStop(s.Self, c.Raft.Status())
 	switch {
 	case req.Site && !s.IsMaster():
 		return result, fmt.Errorf("%w: only a master can shut the site down. Run the command on a master", api.ErrRefused)
@@ -174,8 +174,4 @@ func (c *Controller) Request(ctx context.Context, req api.ShutdownRequest) (resu
 		}
 	}
 	return result, nil
-}
-
-func (c *Controller) isNeededForQuorum(s *site.Snapshot) bool {
-	return s.IsMaster() && s.FaultTolerance(c.Raft.Status()).Failures == 0
 }
