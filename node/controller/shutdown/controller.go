@@ -44,7 +44,9 @@ type Controller struct {
 	Mesh Mesh
 	Host Host
 	Loop interface{ StopDisruptive() }
-	Pods interface {
+	// Tiebreaker keeps this master from continuing without the other of two, which may be shutting down too.
+	Tiebreaker interface{ ShutDown() error }
+	Pods       interface {
 		Drain(ctx context.Context, s *site.Snapshot, state *admin.DrainState) condition.Condition
 	}
 
@@ -76,6 +78,9 @@ type progress struct {
 func (c *Controller) stopApplications(ctx context.Context, timeout time.Duration, drains bool, author string) string {
 	p := &progress{deadline: time.Now().Add(timeout), drains: drains, othersStopped: ctx.Done(), stopped: make(chan struct{})}
 	if c.current.CompareAndSwap(nil, p) {
+		if err := c.Tiebreaker.ShutDown(); err != nil {
+			c.Log.Warn("this master may exclude the other as it shuts down", "error", err)
+		}
 		c.Loop.StopDisruptive()
 		c.Changed()
 		c.Event("reboot", "the node is shutting down", "requested by "+author)

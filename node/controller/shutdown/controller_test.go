@@ -30,6 +30,8 @@ type machine struct {
 	// stopTime is how long its applications take to stop.
 	stopTime time.Duration
 
+	keepsPartner bool
+
 	start time.Time
 	steps []string // with their times
 }
@@ -39,7 +41,7 @@ func newSite() (master, worker *machine) {
 	peers := map[roles.NodeID]*machine{}
 	for _, id := range []roles.NodeID{"m", "w"} {
 		m := &machine{id: id, peers: peers, start: time.Now()}
-		m.Controller = &Controller{Env: controllertest.Env(nil), Site: m, Raft: m, Mesh: m, Host: m, Loop: m, Pods: m}
+		m.Controller = &Controller{Env: controllertest.Env(nil), Site: m, Raft: m, Mesh: m, Host: m, Loop: m, Pods: m, Tiebreaker: m}
 		peers[id] = m
 	}
 	return peers["m"], peers["w"]
@@ -56,6 +58,11 @@ func (m *machine) Snapshot() (*site.Snapshot, error) {
 }
 
 func (m *machine) Status() ledger.Status { return ledger.Status{} }
+
+func (m *machine) ShutDown() error {
+	m.keepsPartner = true
+	return nil
+}
 
 // StopDisruptive runs the controller, as the loop does after an order.
 func (m *machine) StopDisruptive() {
@@ -113,6 +120,7 @@ func TestShutdown_KeepsStorageUntilAllApplicationsHaveStopped(t *testing.T) {
 			settle()
 			for _, m := range both {
 				require.Equal(t, []string{"applications 0s", "system 20s", "off 23s"}, m.steps)
+				require.True(t, m.keepsPartner)
 				f := site.Facts{Ready: true}
 				m.ReportFacts(&f)
 				require.Equal(t, site.Facts{ShutDown: true}, f)

@@ -40,6 +40,8 @@ type Controller struct {
 	alone atomic.Bool                // this master's etcd has writes that the other lacks
 	// answer is nil unless the last request to the witness has succeeded.
 	answer atomic.Pointer[answer]
+	// isShuttingDown is set by [Controller.ShutDown].
+	isShuttingDown atomic.Bool
 
 	isBehind     bool      // the other master's etcd has writes that this one lacks
 	nextPoll     time.Time // when to poll the witness next
@@ -136,8 +138,28 @@ func (c *Controller) AskForVIP(ctx context.Context, n int, m vip.Message) (vip.M
 	return vote.LeaseVIP(ctx, m)
 }
 
+// ShutDown keeps this master from excluding the other from the in-sync set, until the agent exits. The other may merely
+// power off sooner, and could then never start without this one. It is safe for concurrent use.
+func (c *Controller) ShutDown() error {
+	c.isShuttingDown.Store(true)
+	return c.Proxy.removeConfig() // etcd needs the third member only to continue alone
+}
+
+// askWitness returns the function by which the ledger asks for the vote.
+func (c *Controller) askWitness(guard *witness.DiskGuard) func(context.Context, witness.Request) (witness.Response, error) {
+	return func(ctx context.Context, req witness.Request) (witness.Response, error) {
+		if req.Op == witness.OpEnterSolo && c.isShuttingDown.Load() {
+			return witness.Response{}, errors.New("this master is shutting down")
+		}
+		return guard.Do(ctx, req)
+	}
+}
+
 // Reconcile implements [controller.Reconciler].
 func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
+	if c.isShuttingDown.Load() {
+		return controller.Result{}, c.Proxy.Stop() // the previous run may have started it again
+	}
 	var vote, next roles.Tiebreaker
 	if s.State.Tiebreaker != nil {
 		vote = *s.State.Tiebreaker
@@ -189,7 +211,7 @@ func (c *Controller) useVote(ctx context.Context, s *site.Snapshot, vote roles.T
 		client := &voteClient{Client: witness.NewClient(spec, credential), n: vote.N}
 		c.vote.Store(client)
 		c.lastResponse = time.Now()
-		c.Replica.SetTiebreaker(vote.N, (&witness.DiskGuard{Witness: client, Sync: c.Disk.Sync}).Do)
+		c.Replica.SetTiebreaker(vote.N, c.askWitness(&witness.DiskGuard{Witness: client, Sync: c.Disk.Sync}))
 	}
 	err = c.Proxy.Ensure(vote.EtcdMember, spec, credential)
 	conditions, monitorErr := c.monitor(ctx, s, vote)

@@ -3,6 +3,7 @@ package tiebreaker
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"testing"
 	"time"
 
@@ -24,6 +25,7 @@ type pairSite struct {
 	witness testWitness
 	inRaft  int // the tiebreaker in the ledger's configuration
 	changes []string
+	ask     func(context.Context, witness.Request) (witness.Response, error) // the ledger's access to the vote
 }
 
 type workingDisk struct{}
@@ -43,7 +45,8 @@ func (s *pairSite) setPolicy(key string, value any) {
 	require.NoError(s.t, err)
 }
 
-func (*pairSite) SetTiebreaker(int, func(context.Context, witness.Request) (witness.Response, error)) {
+func (s *pairSite) SetTiebreaker(_ int, ask func(context.Context, witness.Request) (witness.Response, error)) {
+	s.ask = ask
 }
 
 func (s *pairSite) Status() ledger.Status {
@@ -300,4 +303,38 @@ func TestTiebreaker_ThreeMastersTryWitnessBeforeTheyBecomeTwo(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []condition.Code{condition.WitnessEnrolmentFailed}, result.Conditions.Codes())
 	require.False(t, isReachable())
+}
+
+func TestTiebreaker_MasterThatShutsDownDoesNotExcludeOther(t *testing.T) {
+	for _, shutsDown := range []bool{false, true} {
+		s := newPairSite(t)
+		c := s.controller("m1")
+		s.assign("")
+		_, err := c.Reconcile(t.Context(), s.SnapshotOf("m1"))
+		require.NoError(t, err)
+		if shutsDown {
+			require.NoError(t, c.ShutDown())
+		}
+		state, err := s.ask(t.Context(), witness.Request{Op: witness.OpLead, Term: 1})
+		require.NoError(t, err)
+		_, _ = s.ask(t.Context(), witness.Request{Op: witness.OpEnterSolo, Term: 1, Revision: state.Revision})
+		state, err = s.ask(t.Context(), witness.Request{Op: witness.OpPreVote})
+		require.NoError(t, err)
+		require.Equal(t, shutsDown, state.IsInSync(string(s.ID("m2"))))
+	}
+}
+
+func TestTiebreaker_ShutdownEndsThirdMemberOfEtcd(t *testing.T) {
+	s := newPairSite(t)
+	c := s.controller("m1")
+	c.Proxy.Log = slog.New(slog.DiscardHandler)
+	s.assign("f")
+	_, err := c.Reconcile(t.Context(), s.SnapshotOf("m1"))
+	require.NoError(t, err)
+	require.True(t, isAlive(c.Proxy.pid))
+	require.NoError(t, c.ShutDown())
+	requireExits(t, c.Proxy.pid)
+	_, err = c.Reconcile(t.Context(), s.SnapshotOf("m1"))
+	require.NoError(t, err)
+	require.False(t, isAlive(c.Proxy.pid))
 }

@@ -42,7 +42,7 @@ const (
 	proxyConfigFile = "third-member.json"
 	proxyLogFile    = "third-member.log"
 	// proxyPollInterval is the time between two checks of the file, and between two attempts to listen, because the
-	// previous process may briefly hold the port.
+	// previous process may briefly hold the port. It is below [witness.SoloTimeout], for [Controller.ShutDown].
 	proxyPollInterval = time.Second
 
 	maxProxyConfigSize = 4 << 10
@@ -84,9 +84,14 @@ func (p *Proxy) Ensure(hexID string, spec witness.Spec, vote witness.Credential)
 	return nil
 }
 
-// Stop makes the process exit by removing its configuration file.
+// Stop makes the process exit.
 func (p *Proxy) Stop() error {
 	p.reap()
+	return p.removeConfig()
+}
+
+// removeConfig makes the process exit within proxyPollInterval. It is safe for concurrent use.
+func (p *Proxy) removeConfig() error {
 	if err := durable.RemoveIfExists(filepath.Join(p.Dir, proxyConfigFile)); err != nil {
 		return fmt.Errorf("stop the etcd tiebreaker proxy: %w", err)
 	}
