@@ -66,7 +66,7 @@ type Health struct {
 	EtcdPeersDownFor      time.Duration
 	// HoldsLease means that the member holds a restart lease, and so is expected to return.
 	HoldsLease bool
-	// ShutDown means that a user has shut the member down, and that it has not started since.
+	// ShutDown means that the member is shutting down, or that a user has shut it down alone and it has not started since.
 	ShutDown bool
 	// Drained means that the member has started its lease for a [Reassignment].
 	Drained bool

@@ -354,7 +354,8 @@ func (n *nodeState) applyFacts(state roles.State, level int) {
 	h.K8sReady, h.CAHash = f.Kubernetes.HasJoined(), f.Kubernetes.CAHash
 	h.Stopped, h.HasVolumes, h.Corrupt = f.Kubernetes.Stopped, f.Kubernetes.HasVolumes, f.Kubernetes.Corrupt
 	h.LANs = f.LANs
-	h.ShutDown = f.ShutDown
+	// A node that does not return with the rest of its site has failed.
+	h.ShutDown = f.ShutDown && (h.Alive || !f.SiteShutDown)
 	h.Addresses = slices.DeleteFunc(f.Addresses(), func(a netip.Addr) bool { return !state.Policy.Range.Contains(a) })
 	h.DatastoreMismatch = state.Policy.ExternalDB != f.Policy.ExternalDB
 	h.Outdated = f.FeatureLevel < level

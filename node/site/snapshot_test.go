@@ -131,6 +131,28 @@ func TestSnapshot_ShutdownDoesNotCountAsUnreachableAfterPowerOn(t *testing.T) {
 	})
 }
 
+func TestSnapshot_NodeThatStaysOffAfterSiteShutdownHasFailed(t *testing.T) {
+	for want, f := range map[condition.Code]Facts{
+		condition.NodeShutDown:    {ShutDown: true},
+		condition.NodeUnreachable: {ShutDown: true, SiteShutDown: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			self, other := newTestNode(t, "a"), newTestNode(t, "b")
+			_, err := self.facts.Merge(other.signFacts(t, f))
+			require.NoError(t, err)
+			time.Sleep(24 * time.Hour) // the site is off
+			s, err := NewWatcher(self.id.ID(), &fakeLedger{view: siteOf(t, 1, self.id.ID(), other.id.ID())},
+				NewFactCache(self.id.ID(), self.facts, slog.New(slog.DiscardHandler)), nil, true).Snapshot()
+			require.NoError(t, err)
+			time.Sleep(time.Minute)
+			id := NodeID(other.id.ID())
+			h := s.Health(time.Now())[id]
+			require.Equal(t, want, h.Absence(id).Code)
+			require.Equal(t, time.Minute, h.DeadFor)
+		})
+	}
+}
+
 // siteOf returns a Kubernetes site whose first member is the master and whose others are workers.
 func siteOf(t testing.TB, index uint64, members ...peer.ID) decisions.View {
 	policy, err := json.Marshal(roles.DefaultPolicy())

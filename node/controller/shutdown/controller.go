@@ -60,10 +60,19 @@ type Host interface {
 	PowerOff(ctx context.Context) error
 }
 
+// scope is what stops with this node.
+type scope int
+
+const (
+	scopeNode   scope = iota // the site continues without it
+	scopeQuorum              // the site has no quorum without it
+	scopeSite
+)
+
 // progress is the state of this node's shutdown.
 type progress struct {
 	deadline time.Time // for the applications
-	drains   bool
+	scope    scope
 	// othersStopped is closed once no other node's applications need this node.
 	othersStopped <-chan struct{}
 	// stopped is closed once the applications have stopped, and problem is set.
@@ -75,8 +84,8 @@ type progress struct {
 
 // stopApplications begins the node's shutdown unless one is under way, and returns what went wrong with its applications,
 // or "". The shutdown goes on when ctx ends.
-func (c *Controller) stopApplications(ctx context.Context, timeout time.Duration, drains bool, author string) string {
-	p := &progress{deadline: time.Now().Add(timeout), drains: drains, othersStopped: ctx.Done(), stopped: make(chan struct{})}
+func (c *Controller) stopApplications(ctx context.Context, timeout time.Duration, scope scope, author string) string {
+	p := &progress{deadline: time.Now().Add(timeout), scope: scope, othersStopped: ctx.Done(), stopped: make(chan struct{})}
 	if c.current.CompareAndSwap(nil, p) {
 		if err := c.Tiebreaker.ShutDown(); err != nil {
 			c.Log.Warn("this master may exclude the other as it shuts down", "error", err)
@@ -105,7 +114,7 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controlle
 }
 
 func (c *Controller) stopPods(ctx context.Context, s *site.Snapshot, p *progress) {
-	if p.drains {
+	if p.scope == scopeNode {
 		c.drain(ctx, s, time.Until(p.deadline)/2)
 	}
 	if err := c.Host.StopPods(ctx, pods.Applications, time.Until(p.deadline)); err != nil {
@@ -134,8 +143,9 @@ func (c *Controller) drain(ctx context.Context, s *site.Snapshot, timeout time.D
 
 // ReportFacts announces the shutdown. The node is then not ready, so that no other master reboots meanwhile.
 func (c *Controller) ReportFacts(f *site.Facts) {
-	if c.current.Load() != nil {
+	if p := c.current.Load(); p != nil {
 		f.ShutDown = true
+		f.SiteShutDown = p.scope == scopeSite
 		f.Ready = false
 	}
 }
@@ -153,7 +163,13 @@ func (c *Controller) Request(ctx context.Context, req api.ShutdownRequest) (resu
 		}
 	}
 	result.Nodes = roles.SortedNames(nodes, c.NodeName)
-	result.LosesQuorum = !req.Site && !s.MayStop(s.Self, c.Raft.Status())
+	scope := scopeNode
+	if req.Site {
+		scope = scopeSite
+	} else if !s.MayStop(s.Self, c.Raft.Status()) {
+		scope = scopeQuorum
+	}
+	result.LosesQuorum = scope == scopeQuorum
 	switch {
 	case req.Site && !s.IsMaster():
 		return result, fmt.Errorf("%w: only a master can shut the site down. Run the command on a master", api.ErrRefused)
@@ -170,7 +186,7 @@ func (c *Controller) Request(ctx context.Context, req api.ShutdownRequest) (resu
 	for i := 1; i < len(nodes); i++ {
 		others.Go(func() { problems[i] = c.send(ctx, nodes[i], order{req.Timeout}) })
 	}
-	problems[0] = c.stopApplications(ctx, req.Timeout, !req.Site && !result.LosesQuorum, api.CallerOf(ctx).Name)
+	problems[0] = c.stopApplications(ctx, req.Timeout, scope, api.CallerOf(ctx).Name)
 	others.Wait()
 	result.Problems = map[string]string{}
 	for i, problem := range problems {

@@ -123,7 +123,7 @@ func TestShutdown_KeepsStorageUntilAllApplicationsHaveStopped(t *testing.T) {
 				require.True(t, m.keepsPartner)
 				f := site.Facts{Ready: true}
 				m.ReportFacts(&f)
-				require.Equal(t, site.Facts{ShutDown: true}, f)
+				require.Equal(t, site.Facts{ShutDown: true, SiteShutDown: true}, f)
 			}
 		})
 	}
@@ -182,5 +182,8 @@ func TestShutdown_OfNodeNeedsConfirmationOnlyForQuorum(t *testing.T) {
 		settle()
 		require.Empty(t, master.steps)
 		require.Equal(t, []string{"applications 30s", "system 30s", "off 33s"}, worker.steps, "a budget only delays it")
+		var f site.Facts
+		worker.ReportFacts(&f)
+		require.Equal(t, site.Facts{ShutDown: true}, f)
 	})
 }

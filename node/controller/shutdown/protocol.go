@@ -87,7 +87,7 @@ func (c *Controller) Serve(from roles.NodeID, stream Stream) {
 	deadline := time.Now().Add(o.Timeout + answerTimeout)
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()
-	r := report{c.stopApplications(ctx, o.Timeout, false, c.NodeName(from))}
+	r := report{c.stopApplications(ctx, o.Timeout, scopeSite, c.NodeName(from))}
 	if cmp.Or(stream.SetDeadline(deadline), wire.WriteMessage(stream, r)) == nil {
 		_, _ = in.ReadByte() // it returns when the master closes the stream, or is lost
 	}
