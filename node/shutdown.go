@@ -18,7 +18,7 @@ func (m *siteMember) shutdownController() controller.Controller {
 	a := m.agent
 	m.shutdown = &shutdown.Controller{
 		Env: m.env(), Site: m.watch, Raft: m.ledger, Mesh: shutdownMesh{a}, Host: a.opts.Power, Loop: a.loop, Pods: m.drainer,
-		Tiebreaker: m.tiebreaker,
+		Tiebreaker: m.tiebreaker, Duties: m.restart,
 	}
 	a.host.Handle(shutdown.Protocol, p2p.AccessMember, func(s network.Stream) {
 		m.shutdown.Serve(site.NodeID(s.Conn().RemotePeer()), s)

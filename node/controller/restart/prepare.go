@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -55,18 +56,37 @@ func (c *Controller) prepareReboot(ctx context.Context, s *site.Snapshot) condit
 	if isProvisional {
 		return condition.RestartAwaitsWorkloads.New()
 	}
+	if err := c.moveLeadership(ctx, s); err != nil {
+		return condition.TypeRestartPending.Pending(
+			"The reboot is waiting until another master has become the coordinator: {error}.", "error", err)
+	}
+	return condition.Condition{}
+}
+
+// HandOver moves the virtual IP and the leadership of the ledger and of etcd to other masters, for a shutdown. Unlike a
+// reboot, that cannot wait, so it makes one attempt. It is safe for concurrent use.
+func (c *Controller) HandOver(ctx context.Context, s *site.Snapshot) error {
+	waiting, cancel := context.WithTimeout(ctx, vipHandoverTimeout)
+	defer cancel()
+	for c.VIP.IsHandingOver(s) && waiting.Err() == nil {
+		_ = process.Sleep(waiting, 100*time.Millisecond)
+	}
+	return c.moveLeadership(ctx, s)
+}
+
+// moveLeadership transfers the leadership of the ledger, and then of etcd, if this node has it.
+func (c *Controller) moveLeadership(ctx context.Context, s *site.Snapshot) error {
 	if c.Raft.IsLeader() && len(c.Raft.Voters()) > 1 {
 		ctx, cancel := context.WithTimeout(ctx, leadershipTransferTimeout)
 		defer cancel()
 		if err := c.Raft.TransferLeadership(ctx, ""); err != nil {
-			return condition.TypeRestartPending.Pending(
-				"The reboot is waiting until another master has become the coordinator: {error}.", "error", err)
+			return err
 		}
 	}
 	if s.IsMaster() && s.State.UsesEtcd() {
 		_ = c.Etcd.MoveLeader(ctx) // if it fails, writes pause for one election
 	}
-	return condition.Condition{}
+	return nil
 }
 
 // runHook runs the restart hook once under each lease, and returns its failure. That is a postponement, so the

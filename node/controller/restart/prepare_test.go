@@ -75,3 +75,17 @@ func TestHook_FailureEndsWithTheRequest(t *testing.T) {
 		require.Zero(t, f.facts().BudgetProblem)
 	})
 }
+
+func TestHandOver_MovesLeadershipEvenIfVirtualIPStays(t *testing.T) {
+	for _, holdsVIP := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFixture(t)
+			f.rig.HoldsVIP = holdsVIP
+			s, start := f.rig.Snapshot(), time.Now()
+			s.State.Policy.HA = true
+			require.NoError(t, f.rig.HandOver(t.Context(), s))
+			require.Equal(t, holdsVIP, time.Since(start) > 0, "it waits for the address")
+			require.Equal(t, 1, f.rig.EtcdMoves)
+		})
+	}
+}

@@ -1,8 +1,9 @@
 // Package shutdown powers a node or a whole site off, after its pods have stopped.
 //
-// Each node stops K3s, then its applications, then the pods that provide storage and the network. In a site's shutdown,
-// all nodes finish the second step before any begins the third, because a volume may be served by another node. No K3s runs
-// by then, so nothing fails over while the machines go down.
+// A node that the site can do without first hands its duties over, and is drained. Each node stops K3s, then its
+// applications, then the pods that provide storage and the network. In a site's shutdown, all nodes finish the second step
+// before any begins the third, because a volume may be served by another node. No K3s runs by then, so nothing fails over
+// while the machines go down.
 //
 // A shutdown needs no quorum, and is stored nowhere. A master orders it over a live, authenticated stream ([Protocol]), so
 // no order can be replayed or outlast a boot. Only [site.Facts.ShutDown] remains, until the node's agent starts again.
@@ -46,7 +47,11 @@ type Controller struct {
 	Loop interface{ StopDisruptive() }
 	// Tiebreaker keeps this master from continuing without the other of two, which may be shutting down too.
 	Tiebreaker interface{ ShutDown() error }
-	Pods       interface {
+	// Duties moves the virtual IP and all leadership to other masters.
+	Duties interface {
+		HandOver(ctx context.Context, s *site.Snapshot) error
+	}
+	Pods interface {
 		Drain(ctx context.Context, s *site.Snapshot, state *admin.DrainState) condition.Condition
 	}
 
@@ -129,10 +134,14 @@ func (c *Controller) stopPods(ctx context.Context, s *site.Snapshot, p *progress
 	time.Sleep(lingerTime)
 }
 
-// drain moves the pods to other nodes, as far as their budgets allow within timeout. The next agent uncordons the node.
+// drain moves a master's duties and then the pods to other nodes, as far as that is possible within timeout. The duties go
+// first, because this node no longer acts as the coordinator. The next agent uncordons the node.
 func (c *Controller) drain(ctx context.Context, s *site.Snapshot, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	if err := c.Duties.HandOver(ctx, s); err != nil {
+		c.Log.Warn("the other masters will have to elect a coordinator", "error", err)
+	}
 	state := admin.DrainState{Start: time.Now(), Patience: timeout / 2}
 	for !c.Pods.Drain(ctx, s, &state).IsZero() {
 		if process.Sleep(ctx, time.Second) != nil {

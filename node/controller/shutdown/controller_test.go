@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/k3s/admin"
 	"github.com/muster-edge/muster/k3s/pods"
 	"github.com/muster-edge/muster/node/controller/controllertest"
@@ -29,6 +30,8 @@ type machine struct {
 	peers map[roles.NodeID]*machine
 	// stopTime is how long its applications take to stop.
 	stopTime time.Duration
+	// handoverTime is how long its handover takes.
+	handoverTime time.Duration
 
 	keepsPartner bool
 
@@ -41,7 +44,7 @@ func newSite() (master, worker *machine) {
 	peers := map[roles.NodeID]*machine{}
 	for _, id := range []roles.NodeID{"m", "w"} {
 		m := &machine{id: id, peers: peers, start: time.Now()}
-		m.Controller = &Controller{Env: controllertest.Env(nil), Site: m, Raft: m, Mesh: m, Host: m, Loop: m, Pods: m, Tiebreaker: m}
+		m.Controller = &Controller{Env: controllertest.Env(nil), Site: m, Raft: m, Mesh: m, Host: m, Loop: m, Pods: m, Tiebreaker: m, Duties: m}
 		peers[id] = m
 	}
 	return peers["m"], peers["w"]
@@ -77,6 +80,11 @@ func (m *machine) Open(_ context.Context, to roles.NodeID) (Stream, error) {
 	near, far := net.Pipe()
 	go m.peers[to].Serve(m.id, far)
 	return near, nil
+}
+
+func (m *machine) HandOver(ctx context.Context, _ *site.Snapshot) error {
+	m.note("handover")
+	return process.Sleep(ctx, m.handoverTime)
 }
 
 func (m *machine) Drain(context.Context, *site.Snapshot, *admin.DrainState) condition.Condition {
@@ -181,9 +189,20 @@ func TestShutdown_OfNodeNeedsConfirmationOnlyForQuorum(t *testing.T) {
 		require.NoError(t, err)
 		settle()
 		require.Empty(t, master.steps)
-		require.Equal(t, []string{"applications 30s", "system 30s", "off 33s"}, worker.steps, "a budget only delays it")
+		require.Equal(t, []string{"handover 0s", "applications 30s", "system 30s", "off 33s"}, worker.steps, "a budget only delays it")
 		var f site.Facts
 		worker.ReportFacts(&f)
 		require.Equal(t, site.Facts{ShutDown: true}, f)
+	})
+}
+
+func TestShutdown_OutlastsHandoverThatHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, worker := newSite()
+		worker.handoverTime = 24 * time.Hour
+		_, err := worker.Request(t.Context(), api.ShutdownRequest{Timeout: time.Minute, Confirm: true})
+		require.NoError(t, err)
+		settle()
+		require.Equal(t, []string{"handover 0s", "applications 30s", "system 30s", "off 33s"}, worker.steps)
 	})
 }

@@ -132,8 +132,9 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controlle
 
 func fitnessOf(s *site.Snapshot) lease.Fitness {
 	_, restarts := s.RolloutState.Leases[string(s.Self)]
-	f := lease.Fitness{Service: lease.ServiceNone, Leaving: restarts || s.State.Replacement.Stops(s.Self)}
-	switch own, _ := s.Facts(s.Self); {
+	own, _ := s.Facts(s.Self)
+	f := lease.Fitness{Service: lease.ServiceNone, Leaving: restarts || own.ShutDown || s.State.Replacement.Stops(s.Self)}
+	switch {
 	case own.Ready:
 		f.Service = lease.ServiceApplications
 	case own.Kubernetes.Serving:
@@ -283,7 +284,8 @@ func (c *Controller) recordMove(assigned netip.Addr) {
 }
 
 // IsHandingOver reports whether a restart of this node should wait, because the address is about to move to another
-// master, or its voters are changing. A node with a restart lease hands the address over by itself.
+// master, or its voters are changing. A node that has a restart lease or is shutting down hands the address over
+// by itself.
 func (c *Controller) IsHandingOver(s *site.Snapshot) bool {
 	record, _, _ := roles.Read[roles.VIP](s.View, roles.KeyVIP) // Reconcile reports the error
 	c.mu.Lock()

@@ -508,3 +508,10 @@ func TestInputs_ExpireWhileReconcileIsBlocked(t *testing.T) {
 		require.Equal(t, lease.ServiceNone, r.controller.currentInputs().currentFitness(nil).Service)
 	})
 }
+
+func TestFitness_MasterThatShutsDownIsLeaving(t *testing.T) {
+	s := controllertest.NewSingleNodeSite(t)
+	require.False(t, fitnessOf(s.Snapshot()).Leaving)
+	s.Publish(func(f *site.Facts) { f.ShutDown = true })
+	require.True(t, fitnessOf(s.Snapshot()).Leaving)
+}
