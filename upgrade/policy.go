@@ -22,7 +22,7 @@ type bootState struct {
 func (b *bootState) checkUpgrade(id string, o Options) error {
 	switch pending := b.pendingQuarantine(); {
 	case b.boot.rolledBack:
-		return fmt.Errorf("%w: the running image was rolled back; reboot first", ErrRefused)
+		return fmt.Errorf("%w: the running image was rolled back; run `muster node reboot` first", ErrRefused)
 	case pending != "" && !o.Recovery && !o.Force:
 		return fmt.Errorf("%w: image %.12s was rolled back automatically and will be quarantined once the running "+
 			"image passes its health check (see `muster why`); use --force to upgrade now without quarantining it",

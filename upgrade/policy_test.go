@@ -77,7 +77,7 @@ func TestCheckUpgrade_ExplainsRefusal(t *testing.T) {
 	}{
 		"allowed":                      {known: good},
 		"health check pending":         {known: onTrial, says: "has not passed its health check"},
-		"it was rolled back":           {known: rolledBack, says: "reboot first"},
+		"it was rolled back":           {known: rolledBack, says: "muster node reboot"},
 		"quarantined":                  {known: quarantined, says: "no shell", forced: true},
 		"quarantined on another model": {known: elsewhere},
 		"quarantine of the previous image pending": {known: fallbackState(grub.ReasonTries), says: "v1 was rolled back automatically", forced: true},

@@ -38,7 +38,7 @@ func (m *Machine) MarkGood(o Options) error {
 		} else if id.ID != boot.Image {
 			// Power failed before the swap was visible to GRUB: the kernel and the root come from different images.
 			return fmt.Errorf("%w: the boot loader loaded image %.12s, but the root file system is from %.12s; "+
-				"reboot the machine",
+				"run `muster node reboot`",
 				ErrDamaged, boot.Image, id.ID)
 		}
 		disableHangPanics(m.Root)

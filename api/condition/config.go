@@ -60,8 +60,8 @@ var (
 	ConfigFilesOutdated = define(Definition{
 		Code: "ConfigFilesOutdated", Type: TypeConfigDrift, Severity: Warning,
 		Message: "These files or users on the node do not match its configuration: {names}.",
-		Remedy: Advise("Run %s on it, because nothing is removed while a configuration file is ignored. Then reboot it.",
-			OnNode.Run("muster config show").at(subjectNode)),
+		Remedy: Advise("Run %s on it, because nothing is removed while a configuration file is ignored. Then run %s.",
+			OnNode.Run("muster config show").at(subjectNode), OnNode.Run("muster node reboot").at(subjectNode)),
 	})
 )
 

@@ -89,7 +89,8 @@ var (
 	ServiceNotForwarded = define(Definition{
 		Code: "ServiceNotForwarded", Type: TypeApplicationDegraded, Severity: Error, SiteWide: true,
 		Message: "Requests to {service} do not reach its pods, which answer when they are asked directly: {error}.",
-		Remedy:  Advise("Check the load balancer, the Ingress controller and the nodes' firewalls. A reboot rebuilds a node's rules."),
+		Remedy: Advise("Check the load balancer, the Ingress controller and the nodes' firewalls. To rebuild a node's rules, "+
+			"run %s on it.", OnNode.Run("muster node reboot")),
 	})
 	ServiceCertificateInvalid = define(Definition{
 		Code: "ServiceCertificateInvalid", Type: TypeApplicationDegraded, Severity: Error, SiteWide: true,

@@ -44,13 +44,15 @@ var (
 	FilesystemFailedAgain = define(Definition{
 		Code: "FilesystemFailedAgain", Type: TypeHardwareFault, Severity: Error,
 		Message: "The file system of {path} had an error and cannot be written. A reboot {ago} ago did not fix it.",
-		Remedy:  Advise("Check %s. Replace the disk, or try %s again.", InShell.Run("dmesg"), InShell.Run("systemctl reboot")),
+		Remedy: Advise("Check %s. Replace the disk, or try %s again. Without its disk, the node cannot drain first.",
+			InShell.Run("dmesg"), InShell.Run("systemctl reboot")),
 	})
 	DiskFailed = define(Definition{
 		Code: "DiskFailed", Type: TypeHardwareFault, Severity: Error,
 		Message: "Neither {path} nor /oem can be written after a disk error. The machine will reboot one day after " +
 			"its last boot.",
-		Remedy: Advise("Check %s. Run %s to reboot sooner.", InShell.Run("dmesg"), InShell.Run("systemctl reboot")),
+		Remedy: Advise("Check %s. Run %s to reboot sooner. Without its disk, the node cannot drain first.",
+			InShell.Run("dmesg"), InShell.Run("systemctl reboot")),
 	})
 )
 

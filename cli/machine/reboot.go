@@ -26,8 +26,7 @@ func RequestReboot(c *cobra.Command, force bool) error {
 		fmt.Fprintf(c.ErrOrStderr(), "warning: rebooting without coordinating with the site: %v\n", err)
 		return Reboot(c.Context())
 	case err != nil:
-		return fmt.Errorf("the change is complete, but the reboot request failed: %w; run `muster node reboot`, or "+
-			"`systemctl reboot` to skip coordination", err)
+		return fmt.Errorf("the change is complete, but the reboot request failed: %w; run `muster node reboot`", err)
 	case !state.Requested:
 		return Reboot(c.Context())
 	}

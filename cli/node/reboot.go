@@ -32,8 +32,7 @@ are healthy. The reboot waits for upgrade.window, for the end of a pause and, wi
 two masters, for their witness. The command returns immediately. ` + "`muster why`" + `
 shows what the reboot is waiting for.
 
-A machine that is not part of a site reboots immediately. To bypass coordination,
-use ` + "`systemctl reboot`" + `.`,
+A machine that is not part of a site reboots immediately.`,
 		Example: `  muster node reboot
   muster node reboot --cancel
   muster --site berlin --node kiosk-7 node reboot`,
@@ -57,7 +56,7 @@ use ` + "`systemctl reboot`" + `.`,
 			return err
 		}
 		if site != "" && !state.Requested && !req.Cancel {
-			return fmt.Errorf("run `systemctl reboot` on the node: %s", state.Conditions.Paragraph())
+			return fmt.Errorf("run `muster node reboot` on the node itself: %s", state.Conditions.Paragraph())
 		}
 		err = cmdutil.Print(c, *output, state, func(w io.Writer, s api.RebootState) error {
 			_, err := fmt.Fprintln(w, cmdutil.DescribeReboot(s, req.Cancel))

@@ -37,7 +37,7 @@ func reboot(ctx context.Context, s *Server, a actionRequest) (string, error) {
 	case a.isCancel():
 		return "The reboot of " + name + " is cancelled", nil
 	case !resp.Requested:
-		return fmt.Sprintf("%s Run `systemctl reboot` on %s", resp.Conditions.Paragraph(), name), nil
+		return fmt.Sprintf("%s Run `muster node reboot` on %s", resp.Conditions.Paragraph(), name), nil
 	}
 	return fmt.Sprintf("The reboot of %s is queued. %s", name, cmp.Or(resp.Conditions.Paragraph(), "It is next.")), nil
 }

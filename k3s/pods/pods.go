@@ -137,7 +137,7 @@ const killTimeout = 30 * time.Second
 // kill sends SIGKILL to a process and waits for it to exit.
 func kill(ctx context.Context, pid int) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, killTimeout, errors.New("the process did not exit after SIGKILL "+
-		"and may be blocked on a lost disk or network share; reboot the machine"))
+		"and may be blocked on a lost disk or network share; run `muster node reboot`"))
 	defer cancel()
 	return signalAndWait(ctx, pid, unix.SIGKILL)
 }

@@ -35,7 +35,7 @@ func decide(o observation) (*disk, condition.Condition) {
 	case len(found) == 0:
 		return nil, condition.Condition{}
 	case isKnown && o.isInUse:
-		return nil, condition.DataDiskFailed.New("error", "it was disconnected or unmounted; reboot the machine")
+		return nil, condition.DataDiskFailed.New("error", "it was disconnected or unmounted; run `muster node reboot`")
 	case !isKnown && (o.hasFiles || o.isInUse): // a node that works without a disk must not stop because one was added
 		return nil, condition.DataDiskUnused.New("path", o.path, "disk", strings.Join(names, ", "))
 	case len(found) > 1:
