@@ -121,7 +121,7 @@ func MaskSecrets(difference string) string {
 			} else {
 				text = text[:at[1]] + redacted + closingBrackets(text[:at[1]], value)
 			}
-		} else if secretLine.MatchString(imageDigest.ReplaceAllString(text, "")) && !strings.Contains(text, "ssh-") &&
+		} else if secretLine.MatchString(publicValue.ReplaceAllString(text, "")) && !strings.Contains(text, "ssh-") &&
 			!strings.Contains(text, "ecdsa-") {
 			text = text[:indent] + redacted
 		}
@@ -130,8 +130,8 @@ func MaskSecrets(difference string) string {
 	return masked.String()
 }
 
-// imageDigest is as long as a secret, but is public.
-var imageDigest = regexp.MustCompile(`(@|site:)sha256:[0-9a-f]{64}`)
+// publicValue matches what is as long as a secret, but is public: an image's digest, and the ID in a node's row.
+var publicValue = regexp.MustCompile(`(@|site:)sha256:[0-9a-f]{64}|\bid"?: *["']?12D3KooW[0-9A-Za-z]{44}\b`)
 
 // closingBrackets returns the brackets that close the flow collections that are open at the end of shown, as far as
 // hidden, the rest of the line, closes them.

@@ -49,3 +49,14 @@ func TestMaskSecrets_ShowsImageDigest(t *testing.T) {
 		require.Equal(t, line, MaskSecrets(line))
 	}
 }
+
+func TestMaskSecrets_ShowsNodeID(t *testing.T) {
+	const id = "12D3KooWD3eckifWpRn9wQpMG9R9hX3sD158z7EqHWmweQAJU5SA"
+	for _, line := range []string{"+  nuc1: {id: " + id + ", role: master}\n", `-    id: "` + id + "\"\n"} {
+		require.Equal(t, line, MaskSecrets(line))
+	}
+	long := strings.Repeat("a", len(id))
+	for _, line := range []string{"+id: " + long, "+id: " + id + "a", "+{id: " + id + ", content: " + long + "}"} {
+		require.Equal(t, "+redacted\n", MaskSecrets(line), line)
+	}
+}
