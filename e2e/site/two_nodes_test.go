@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/k3s/flags"
 	"github.com/muster-edge/muster/lab"
 )
 
@@ -56,6 +57,11 @@ func (s *testSite) checkBasics(config cloudConfig) {
 		return err
 	})
 	require.NotContains(t, kube[before[worker].Hostname].Labels, masterLabel)
+	for _, node := range kube {
+		for key := range node.Labels {
+			require.True(t, flags.IsAutomaticLabel(key) || key == "edge.test/color", "upstream.NodeLabels lacks %s", key)
+		}
+	}
 
 	s.run(master, "muster", "site", "dns", "set", "foo.bar", "2.2.2.2")
 	s.waitDNSRecords(before)

@@ -10,9 +10,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/flags"
+	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
 // The annotations in which a Node records what it got from the configuration. They change in the same request as the
@@ -86,6 +88,38 @@ func (n *nodeObject) annotate(key, value string) {
 	if n.Annotations[key] = value; value == "" {
 		delete(n.Annotations, key)
 	}
+}
+
+// UnmanagedMetadata returns the taints (KEY[=VALUE]:EFFECT) and labels (KEY=VALUE) of a Node that come from neither its
+// configuration, K3s nor Kubernetes, so that a new Node would lack them. A missing Node has none. Only a server may
+// call it.
+//
+// The result is untrusted. A worker can add labels, and can claim that a taint or a label is configured, except for a
+// label that a kubelet may not set. What it cannot add comes first, so that it survives a truncation.
+func (c *Cluster) UnmanagedMetadata(ctx context.Context, name string) ([]string, error) {
+	var n nodeObject
+	err := c.withClient(k3s.Server, func(client apiClient) error { return client.GetJSON(ctx, nodePath(name), &n) })
+	if err != nil && !kubeapi.IsStatus(err, http.StatusNotFound) {
+		return nil, fmt.Errorf("read Node %s: %w", name, err)
+	}
+	var protected, writable []string
+	configuredTaints := flags.ParseTaints(n.Annotations[taintsAnnotation])
+	for _, taint := range n.Spec.Taints {
+		if !isTransient(taint) && !slices.Contains(configuredTaints, flagTaint(taint)) {
+			protected = append(protected, flagTaint(taint).String())
+		}
+	}
+	configuredLabels := sets.New(strings.Split(n.Annotations[labelsAnnotation], ",")...)
+	for _, key := range slices.Sorted(maps.Keys(n.Labels)) {
+		switch label := key + "=" + n.Labels[key]; {
+		case flags.IsAutomaticLabel(key), key == outOfServiceLabel:
+		case !flags.KubeletMaySet(key):
+			protected = append(protected, label)
+		case !configuredLabels.Has(label):
+			writable = append(writable, label)
+		}
+	}
+	return append(protected, writable...), nil
 }
 
 // TaintStatus is the outcome of the last [Cluster.SyncTaints] for a Node.

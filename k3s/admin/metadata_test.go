@@ -59,6 +59,37 @@ func TestSyncTaints_KeepsOtherTaints(t *testing.T) {
 	sync("", manual)
 }
 
+func TestUnmanagedMetadata_ListsWhatANewNodeWouldLack(t *testing.T) {
+	api := &kubeapitest.Server{}
+	api.Put(t, testNodeKey, `{"metadata": {"name": "n1",
+		"annotations": {
+			"muster/labels": "zone=hall,edited=1,node-restriction.kubernetes.io/trusted=true",
+			"muster/taints": "gpu=true:NoSchedule"},
+		"labels": {
+			"kubernetes.io/hostname": "n1", "beta.kubernetes.io/os": "linux", "node.kubernetes.io/instance-type": "k3s",
+			"node-role.kubernetes.io/control-plane": "true", "node-role.kubernetes.io/etcd": "true",
+			"p2p.k3s.cattle.io/enabled": "true", "muster.node-restriction.kubernetes.io/out-of-service": "",
+			"zone": "hall", "edited": "2", "svccontroller.k3s.cattle.io/enablelb": "true",
+			"node-role.kubernetes.io/storage": "", "node-restriction.kubernetes.io/trusted": "true"}},
+		"spec": {"taints": [
+			{"key": "gpu", "value": "true", "effect": "NoSchedule"}, {"key": "manual", "effect": "NoExecute"},
+			{"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}]}}`)
+	c := newTestCluster(t, k3s.Server, api)
+	found, err := c.UnmanagedMetadata(t.Context(), "n1")
+	require.NoError(t, err)
+	require.Equal(t, []string{
+		"manual:NoExecute", "node-restriction.kubernetes.io/trusted=true", "node-role.kubernetes.io/storage=",
+		"edited=2", "svccontroller.k3s.cattle.io/enablelb=true",
+	}, found)
+
+	found, err = c.UnmanagedMetadata(t.Context(), "unregistered")
+	require.NoError(t, err)
+	require.Empty(t, found)
+
+	_, err = (&Cluster{Root: t.TempDir()}).UnmanagedMetadata(t.Context(), "n1")
+	require.Error(t, err, "no answer is not an empty list")
+}
+
 func nodeWithTaints(list string) *nodeObject {
 	n := &nodeObject{}
 	n.Labels, n.Annotations = map[string]string{}, map[string]string{}

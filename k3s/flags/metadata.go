@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/muster-edge/muster/k3s/upstream"
 )
 
 // kubeletOwnLabels are the labels that the kubelet sets by itself. Muster must never remove them.
@@ -42,6 +44,11 @@ func inDomain(key, domain string) bool {
 func IsManagedLabel(label string) bool {
 	key, _, _ := strings.Cut(label, "=")
 	return IsValidLabel(label) && KubeletMaySet(key) && !slices.Contains(kubeletOwnLabels, key)
+}
+
+// IsAutomaticLabel reports whether the kubelet or K3s sets the label with this key by itself.
+func IsAutomaticLabel(key string) bool {
+	return slices.Contains(kubeletOwnLabels, key) || slices.Contains(upstream.NodeLabels, key)
 }
 
 // Taint is a taint of a Node.

@@ -30,6 +30,19 @@ const ControllerUser = "system:k3s-controller"
 // Test: TestTwoNodes_BecomeMasterAndWorker.
 const ControlPlaneLabel = "node-role.kubernetes.io/control-plane"
 
+// NodeLabels are the keys of the labels that K3s gives a new Node by itself, depending on its role and flags. Older
+// releases set node-role.kubernetes.io/master.
+//
+// Source: pkg/server/server.go (setNodeLabelsAndAnnotations), pkg/etcd/metadata_controller.go,
+// pkg/cloudprovider/instances.go, pkg/nodeconfig/nodeconfig.go and pkg/spegel/bootstrap.go. Read for: undated.
+//
+// Test: TestTwoNodes_BecomeMasterAndWorker.
+var NodeLabels = []string{
+	ControlPlaneLabel, "node-role.kubernetes.io/etcd", "node-role.kubernetes.io/master",
+	"node.kubernetes.io/instance-type", "beta.kubernetes.io/instance-type",
+	"egress.k3s.io/cluster", "p2p.k3s.cattle.io/enabled",
+}
+
 // HelmJobPattern matches the names of the Jobs that install and delete a HelmChart. Their account is bound to
 // cluster-admin. Their pods may run on any node, tolerate no taint, and remain after they complete.
 //
