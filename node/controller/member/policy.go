@@ -12,15 +12,20 @@ import (
 
 // PolicyTxn returns a transaction that changes the given fields of the policy.
 func PolicyTxn(view decisions.View, fields map[string]any) (decisions.Txn, error) {
-	changes, err := json.Marshal(fields)
-	if err != nil {
-		return decisions.Txn{}, err
-	}
-	record, err := roles.ChangePolicy(roles.PolicyRecord(view), changes)
+	record, err := ChangedPolicy(view, fields)
 	if err != nil {
 		return decisions.Txn{}, err
 	}
 	return site.IfUnchanged(view, roles.KeyPolicy).Set(roles.KeyPolicy, record), nil
+}
+
+// ChangedPolicy returns the record that [PolicyTxn] writes.
+func ChangedPolicy(view decisions.View, fields map[string]any) (json.RawMessage, error) {
+	changes, err := json.Marshal(fields)
+	if err != nil {
+		return nil, err
+	}
+	return roles.ChangePolicy(roles.PolicyRecord(view), changes)
 }
 
 // PolicyOf returns the site policy that a node's configuration specifies. It is used only to bootstrap the site. After

@@ -85,6 +85,19 @@ func (p *Plan) Txn(secrets *member.Secrets) (txn decisions.Txn, err error) {
 	return p.Users.AddTo(view, txn.If(roles.KeySettings, view.IndexOf(roles.KeySettings)).Set(roles.KeySettings, settings))
 }
 
+// NextPolicy returns the site's policy once the plan is in effect. Call it before [Plan.DeferPolicy]. Its errors are
+// those of [roles.ChangePolicy].
+func (p *Plan) NextPolicy() (roles.Policy, error) {
+	if len(p.Policy) == 0 {
+		return p.site.State.Policy, nil
+	}
+	record, err := member.ChangedPolicy(p.site.View, p.Policy)
+	if err != nil {
+		return roles.Policy{}, err
+	}
+	return roles.ParsePolicy(record)
+}
+
 // interruptingFields are the fields of the policy whose change restarts K3s or changes roles, by key.
 var interruptingFields = map[string]string{"p2p.masters": "master_nodes", "p2p.auto.ha.enable": "ha", "kubevip.eip": "vip"}
 

@@ -23,6 +23,8 @@ type Cluster interface {
 	coordinator.StorageLister
 	// OwnVolumes names the local volumes of this node, and reports whether the list may be incomplete.
 	OwnVolumes(ctx context.Context, node string) (names []string, mayHaveMore bool)
+	// UnmanagedMetadata returns the taints and labels that a Node would lose if it were recreated. They are untrusted.
+	UnmanagedMetadata(ctx context.Context, node string) ([]string, error)
 	// SaveEtcd writes an online snapshot of the local etcd.
 	SaveEtcd(context.Context, io.Writer) error
 	// IssueCertificate returns a client certificate that binds key to the user with this ID, and the CA of the API

@@ -22,7 +22,7 @@ import (
 )
 
 // planChange returns the plan of a membership change. The error wraps api.ErrRefused if the change is not possible.
-func (c *Commands) planChange(s *site.Snapshot, req api.ChangeRequest) (api.Change, error) {
+func (c *Commands) planChange(ctx context.Context, s *site.Snapshot, req api.ChangeRequest) (api.Change, error) {
 	id, err := c.resolveSubject(s, req)
 	if err != nil {
 		return api.Change{}, err
@@ -48,7 +48,21 @@ func (c *Commands) planChange(s *site.Snapshot, req api.ChangeRequest) (api.Chan
 	if req.Action != roles.RequestReplace {
 		change.Effects = append(change.Effects, c.describeHeirs(s, id)...)
 	}
+	if change.State == api.ChangePlanned {
+		change.Effects = append(change.Effects, c.describeLostMetadata(ctx, s.State, rejoiningNodes(in, id, req.Action))...)
+	}
 	return change, nil
+}
+
+// rejoiningNodes returns the members whose Nodes a request recreates: a replaced master, and any master's successor.
+func rejoiningNodes(in roles.Input, id roles.NodeID, action roles.Request) (ids []roles.NodeID) {
+	if action == roles.RequestReplace {
+		ids = append(ids, id)
+	}
+	if successor := planner.Successor(in, id, action); successor != "" && in.State.Roles[id].IsMaster() {
+		ids = append(ids, successor)
+	}
+	return ids
 }
 
 // describeHeirs warns of the members that may take the place of a removed one. Any machine with the token can be one.
@@ -226,7 +240,7 @@ func (c *Commands) ChangeMember(ctx context.Context, req api.ChangeRequest) (api
 	if req.Confirm {
 		req.SinceGeneration = nil
 	}
-	change, err := c.planChange(s, req)
+	change, err := c.planChange(ctx, s, req)
 	if req.Confirm && req.Cancel {
 		return c.cancelChange(ctx, change, err)
 	}

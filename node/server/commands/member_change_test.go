@@ -48,7 +48,7 @@ func TestChangeMember_NamesMachineThatWouldInheritRow(t *testing.T) {
 	now := s.snapshot(s.master)
 	now.State.Table = roles.NodeTable{"nuc3": {Serial: "S1", Role: roles.Master}}
 	now.State.Rows = map[roles.NodeID]string{s.worker.id: "nuc3"}
-	change, err := s.master.planChange(now, api.ChangeRequest{Action: roles.RequestRemove, Node: string(s.worker.id)})
+	change, err := s.master.planChange(t.Context(), now, api.ChangeRequest{Action: roles.RequestRemove, Node: string(s.worker.id)})
 	require.NoError(t, err)
 	require.Contains(t, change.Effects[len(change.Effects)-1], string(impostor.id))
 }

@@ -100,10 +100,14 @@ func (c *Commands) planSettings(
 	return p, err
 }
 
-// previewTable adds the reassignments that the table of nodes causes to p.next, and returns what will have no effect.
+// previewTable adds the reassignments that the new table of nodes and policy cause to p.next. It returns what will have
+// no effect, and what the nodes lose.
 func (c *Commands) previewTable(ctx context.Context, p *sitePlan) []string {
 	in := p.next.InputSince(c.StartedAt, time.Now())
 	in.State.Table = p.Settings.Nodes
+	if policy, err := p.NextPolicy(); err == nil { // otherwise planSettings refuses the change
+		in.State.Policy = policy
+	}
 	after := roles.Apply(in.State, coordinator.Plan(ctx, &p.next, in, c.Cluster).Decisions...)
 	p.next.State.Reassignments = after.Reassignments
 	warnings := c.report(after.Reassignments.Blocked).Strings()
@@ -111,7 +115,14 @@ func (c *Commands) previewTable(ctx context.Context, p *sitePlan) []string {
 	if free := slices.DeleteFunc(after.Table.Names(), func(row string) bool { return slices.Contains(applied, row) }); len(free) > 0 {
 		warnings = append(warnings, "nodes: these rows apply to no member yet: "+strings.Join(free, ", "))
 	}
-	return warnings
+	var rejoining []roles.NodeID
+	for _, m := range after.ActiveMembers() {
+		rejoinsAtOnce := after.RoleGenerations[m.ID].N > p.next.State.RoleGenerations[m.ID].N
+		if rejoinsAtOnce || slices.Contains(after.Reassignments.Pending, m.ID) {
+			rejoining = append(rejoining, m.ID)
+		}
+	}
+	return append(warnings, c.describeLostMetadata(ctx, after, rejoining)...)
 }
 
 // input returns what the rollout planner would get after the change.
