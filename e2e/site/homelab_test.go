@@ -20,11 +20,11 @@ import (
 // fail.
 func TestReleaseHomelab_UpgradesFromGitAndSurvivesPowerCuts(t *testing.T) {
 	h := startHomelab(t)
-	h.writeFiles("Flux", "MetalLB")
+	h.writeFiles("Flux", "If a worker may be stolen", "MetalLB")
 	h.write("apps/web/kustomization.yaml", "namespace: default\nresources: [web.yaml]\n")
 	h.write("apps/web/web.yaml", serverManifest("web", 2, 30080)+volumeUserManifest("notes")+classlessService)
 	h.commit()
-	h.runCommands("Flux")
+	h.runCommands("Flux", "If a worker may be stolen")
 	require.False(t, t.Failed(), "all later steps need Flux")
 	h.runCommands("The kubeconfig and `k3s.yaml`", "`tls-san`", "The K3s version", "Longhorn")
 	assert.Contains(t, h.runCommands("Flags"), " 200\n")
