@@ -64,10 +64,10 @@ type Distro interface {
 	Changed() <-chan struct{}
 	// Stop stops Kubernetes on this node and keeps its data.
 	Stop(ctx context.Context) error
-	// Wipe stops Kubernetes and removes everything that ties the node to a cluster: datastore, server and agent
-	// certificates, and node password. If the node is rejoining the same cluster, local volumes stay in place for its
-	// pods. Otherwise they are moved to a backup directory. kept is that directory, or the directory of a corrupt
-	// datastore that was saved for manual recovery, or "" if there is neither.
+	// Wipe stops Kubernetes, then the remaining pods gracefully, and removes everything that ties the node to a cluster:
+	// datastore, server and agent certificates, and node password. If the node is rejoining the same cluster, local
+	// volumes and K3s's own snapshots stay in place. Otherwise the volumes are moved to a backup directory. kept is that
+	// directory, or the directory of a corrupt datastore that was saved for manual recovery, or "" if there is neither.
 	Wipe(ctx context.Context, rejoining bool) (kept string, err error)
 	// ResetCluster stops a server and makes it the only member of its embedded etcd. It is idempotent, and leaves the
 	// server stopped.

@@ -378,6 +378,18 @@ func (d *Driver) machine() pods.Machine {
 	return pods.Machine{Root: d.opts.Root, BinariesDir: upstream.BinariesDir, SysctlBackup: filepath.Join(d.opts.RunDir, SysctlBackupFile)}
 }
 
+// wipeStopTimeout limits the grace periods of each group of pods that a wipe stops.
+const wipeStopTimeout = time.Minute
+
+// stopPods gives the pods that no drain has moved their stop signal and their grace period.
+func (d *Driver) stopPods(ctx context.Context, group pods.Group) {
+	ctx, cancel := context.WithTimeout(ctx, wipeStopTimeout)
+	defer cancel()
+	if err := d.machine().Stop(ctx, group); err != nil {
+		d.opts.Log.Warn("some pods did not stop cleanly", "error", err)
+	}
+}
+
 // Wipe implements Distro.
 func (d *Driver) Wipe(ctx context.Context, rejoining bool) (string, error) {
 	d.opMu.Lock()
@@ -385,6 +397,8 @@ func (d *Driver) Wipe(ctx context.Context, rejoining bool) (string, error) {
 	if err := d.stop(ctx); err != nil {
 		return "", err
 	}
+	d.stopPods(ctx, pods.Applications)
+	d.stopPods(ctx, pods.All)
 	if err := d.machine().KillAll(ctx, d.opts.Log); err != nil {
 		return "", fmt.Errorf("wipe K3s: %w", err)
 	}

@@ -16,11 +16,11 @@ import (
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
-// wipedPaths tie a node to a cluster: the datastore, server certificates and credentials, the node password, and the
+// wipedPaths tie a node to a cluster, as its datastore does: server certificates and credentials, the node password, and the
 // tokens in Muster's drop-in. Manifests are kept, because they belong to the user or to K3s.
 var wipedPaths = []string{
 	configFile, admissionFile, cgroupV1DropIn, kubeletDropIn, containerdDropIn, upstream.AdminKubeconfig, upstream.NodeDir,
-	upstream.DatabaseDir, upstream.ServerDir + "/tls", upstream.CredDir, upstream.ServerToken,
+	upstream.ServerDir + "/tls", upstream.CredDir, upstream.ServerToken,
 	upstream.ServerDir + "/agent-token", upstream.ServerDir + "/node-token",
 	// Pods that start before flannel rewrites its directory would get addresses of another node's subnet.
 	upstream.FlannelDir, upstream.RunDir,
@@ -66,8 +66,9 @@ const (
 	partialSuffix = ".partial"
 )
 
-// wipe removes everything that ties the node to its cluster. Unless the node is rejoining, it moves local volumes to a
-// backup directory. It is idempotent, and finishes an interrupted wipe.
+// wipe removes everything that ties the node to its cluster. A node that is rejoining keeps its local volumes and K3s's
+// snapshots in place. Any other moves its volumes to a backup directory. wipe is idempotent, and finishes an interrupted
+// wipe.
 func wipe(root string, rejoining bool, now time.Time) (kept string, err error) {
 	if !rejoining { // first save what cannot be recreated
 		kept, err = preserveVolumes(root, now)
@@ -75,7 +76,7 @@ func wipe(root string, rejoining bool, now time.Time) (kept string, err error) {
 	if err != nil {
 		return "", fmt.Errorf("wipe K3s: keep local volumes: %w", err)
 	}
-	var errs error
+	errs := removeAllExcept(root+upstream.DatabaseDir, []string{filepath.Base(upstream.EtcdSnapshotsDir)})
 	for _, path := range wipedPaths {
 		errs = errors.Join(errs, remove(root+path))
 	}
@@ -83,7 +84,7 @@ func wipe(root string, rejoining bool, now time.Time) (kept string, err error) {
 		removeAllExcept(root+upstream.AgentDir, preservedAgentFiles), removeAllExcept(root+upstream.AgentDir+"/etc", preservedEtcFiles))
 	if !rejoining { // the cluster may still have pods for a rejoining node
 		errs = errors.Join(errs, removeAllExcept(root+pods.KubeletDir, preservedKubeletFiles), remove(root+podLogDir),
-			remove(root+containerLogDir))
+			remove(root+containerLogDir), remove(root+upstream.DatabaseDir))
 	}
 	if errs != nil {
 		return kept, fmt.Errorf("wipe K3s: %w", errs)

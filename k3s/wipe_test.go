@@ -87,6 +87,21 @@ func TestWipe_KeepsVolumesInPlaceWhenRejoining(t *testing.T) {
 	require.NoFileExists(t, m.path(upstream.ServerCA))
 }
 
+func TestWipe_KeepsSnapshotsOnlyWhenRejoining(t *testing.T) {
+	m := newMachine(t)
+	const snapshot = upstream.EtcdSnapshotsDir + "/etcd-snapshot-nuc1-1799000000"
+	m.write(snapshot, "x")
+	m.write(upstream.EtcdWAL+"/0.wal", "x")
+	m.write(upstream.SQLite, "x")
+	_, err := wipe(m.root, true, wipeTime)
+	require.NoError(t, err)
+	require.Equal(t, []string{snapshot}, m.tree())
+
+	_, err = wipe(m.root, false, wipeTime)
+	require.NoError(t, err)
+	require.Empty(t, m.tree(), "a node that leaves the site keeps none of its Secrets")
+}
+
 func TestWipe_KeepsPodmanIPAMState(t *testing.T) {
 	m := newMachine(t)
 	podmanFiles := []string{cniStateDir + "/networks/podman/10.88.0.5", cniStateDir + "/results/podman-0123-eth0"}

@@ -233,7 +233,7 @@ func (s Store) Newest() (name string, taken time.Time, err error) {
 	if i := slices.IndexFunc(all, func(snap Snapshot) bool { return !snap.Corrupt }); i >= 0 {
 		name, taken = all[i].Name, all[i].Taken
 	}
-	candidates, err := filepath.Glob(filepath.Join(s.Root+upstream.DatabaseDir, "snapshots/*"))
+	candidates, err := filepath.Glob(filepath.Join(s.Root+upstream.EtcdSnapshotsDir, "*"))
 	for _, path := range candidates {
 		info, statErr := os.Stat(path)
 		usable := statErr == nil && info.Mode().IsRegular() && filepath.Ext(path) != ".zip"

@@ -126,6 +126,9 @@ const (
 	EtcdBackups = EtcdDir + "-old-[0-9]*"
 	// TLSBackups matches the copies of ServerTLS that --cluster-reset makes (pkg/cluster/bootstrap.go).
 	TLSBackups = ServerDir + "/tls-*"
+	// EtcdSnapshotsDir is the default directory of K3s's scheduled and on-demand snapshots (snapshotDir in
+	// pkg/etcd/snapshot.go).
+	EtcdSnapshotsDir = DatabaseDir + "/snapshots"
 	// ResetFlag is created before a --cluster-reset is complete, and blocks the next one unless that restores a snapshot.
 	ResetFlag = DatabaseDir + "/reset-flag"
 )
