@@ -206,6 +206,9 @@ func (g RoleGeneration) write(id NodeID, role Role, reason string) recordWrite {
 	return recordWrite{RoleKey(id), &record}
 }
 
+// HasChangedRole reports whether any generation was more than a rename.
+func (g RoleGeneration) HasChangedRole() bool { return g.N > g.Renames }
+
 // IsPending reports whether the current generation has not been cleared yet.
 func (g RoleGeneration) IsPending() bool { return g.Cleared < g.N }
 

@@ -11,12 +11,18 @@ import (
 // KeyReassignments is the key of the site's Reassignments.
 const KeyReassignments = "reassignments"
 
-// Reassignment is a planned change of a working node: it gets another Name, or gives its master's role to a Successor.
+// Reassignment is a planned change of one working node, which drains under a lease and then rejoins the cluster.
 type Reassignment struct {
-	ID        NodeID `json:"id"`
-	Name      string `json:"name,omitempty"`
+	ID NodeID `json:"id"`
+	// Either Name or Role is set. Role is MasterHA for a promotion, and Worker for a demotion.
+	Name string `json:"name,omitempty"`
+	Role Role   `json:"role,omitempty"`
+	// Successor is the preferred worker for which a master is demoted, if any. Its promotion is the next change.
 	Successor NodeID `json:"successor,omitempty"`
 }
+
+// Promotion returns the reassignment that makes a worker a master.
+func Promotion(id NodeID) Reassignment { return Reassignment{ID: id, Role: MasterHA} }
 
 // Reassignments is what lies between the members and their preferred names and roles. The planner derives it again in
 // every plan. It is committed because only the coordinator knows the voters and the volumes. As a [Decision], it

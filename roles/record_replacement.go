@@ -41,7 +41,7 @@ type Replacement struct {
 	Started bool `json:"started,omitempty"`
 	// RemoveNode removes Old from the site. Otherwise it becomes a worker.
 	RemoveNode bool `json:"remove_node,omitempty"`
-	// Planned marks a [Reassignment]. Old has drained under a lease, and Successor drains before it takes the role.
+	// Planned marks a [Reassignment]. Old has drained under a lease, and leaves a vacancy if the site needs a successor.
 	Planned bool `json:"planned,omitempty"`
 	// Request is the request that caused the replacement, or "" for a lost master.
 	Request Request `json:"request,omitempty"`
@@ -50,14 +50,6 @@ type Replacement struct {
 
 // Stops reports whether the replacement keeps K3s stopped on a node. r may be nil.
 func (r *Replacement) Stops(id NodeID) bool { return r != nil && r.Old == id && r.Step != StepJoin }
-
-// PlannedSuccessor returns the successor of a planned replacement, or "". r may be nil.
-func (r *Replacement) PlannedSuccessor() NodeID {
-	if r == nil || !r.Planned {
-		return ""
-	}
-	return r.Successor
-}
 
 const maxReasonLength = 512 // bytes
 

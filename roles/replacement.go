@@ -156,7 +156,7 @@ func (d TransferRole) writes(s State) []recordWrite {
 	}
 	joins := Replacement{
 		Old: d.Old, EtcdMember: r.EtcdMember, Survivor: r.Survivor, Successor: d.Successor,
-		Step: StepJoin, RemoveNode: d.RemoveNode, Planned: r.Planned, Reason: d.Reason,
+		Step: StepJoin, RemoveNode: d.RemoveNode, Reason: d.Reason,
 	}
 	// Recreate the record. Fields that a newer version added describe the old master, not the successor.
 	return append(records, s.roleChange(d.Successor, MasterHA, d.Reason), recordWrite{KeyReplacement, nil},

@@ -48,7 +48,7 @@ type Health struct {
 	K8sReady bool
 	CAHash   string
 	// ReadyFor is how long the observer has seen the member alive and, in a site with Kubernetes, Ready. UnreadyFor is
-	// how long it has not.
+	// how long it has not, since it got its role and last waited for a tiebreaker or for the masters' image.
 	ReadyFor, UnreadyFor time.Duration
 
 	// The member's state in etcd:
@@ -77,6 +77,8 @@ type Health struct {
 	WitnessReachable bool
 	// Stopped means that the member reports K3s as stopped.
 	Stopped bool
+	// Installing means that the member has never been Ready with its current data, and so runs no pods.
+	Installing bool
 	// Corrupt means that the member's datastore is corrupt. A master can start again only after wiping it.
 	Corrupt bool
 	// HasVolumes means that pods store data on the member's disk.
@@ -89,6 +91,8 @@ type Health struct {
 	SettingsMismatch bool
 	// Outdated means that the member runs a version of Muster below the site's feature level, as an old spare does.
 	Outdated bool
+	// HasOlderK3s means that every serving master runs a later minor version of K3s, whose etcd may refuse the member.
+	HasOlderK3s bool
 
 	// NoFacts means that the member's facts have not arrived, so its self-reported fields, including LANs, are unknown.
 	// The same applies to a member without a Health entry.
@@ -106,6 +110,10 @@ type Health struct {
 
 // IsEtcdVoter reports whether the node is a voting member of etcd.
 func (h Health) IsEtcdVoter() bool { return h.EtcdMember != "" && !h.EtcdLearner }
+
+// MayBeRebooting reports whether a master's lease holds up replacements. That of a [Reassignment] does not while the node
+// is outside etcd, because it may be unable to join until a lost master has been removed.
+func (h Health) MayBeRebooting() bool { return h.HoldsLease && (!h.Drained || h.IsEtcdVoter()) }
 
 // State is the part of the ledger that the planner reads.
 type State struct {
@@ -174,6 +182,8 @@ type Input struct {
 	Self NodeID
 	// Bindings describes, by node name, a local volume or CSI driver that depends on that name. It is nil if unknown.
 	Bindings map[string]string
+	// DueFor is how long the coordinator has seen the same [Reassignments.Due].
+	DueFor time.Duration
 	// MasterTaints are the taints that every master has, as KEY[=VALUE]:EFFECT.
 	MasterTaints []string
 }
@@ -244,6 +254,14 @@ func (s State) IsReplacingMaster() bool {
 		return false
 	}
 	return r.Successor != "" || r.Survivor != "" || !s.CountsAsWorker(r.Old)
+}
+
+// IsMasterShort reports whether a vacancy has cost the site its fault tolerance. An even number of masters adds a point of
+// failure unless they have a tiebreaker, and one of two is alone.
+func (s State) IsMasterShort() bool {
+	masters, wanted := len(s.Voters()), s.Policy.MasterCount()
+	isUnbalanced := masters%2 == 0 && !s.Tiebreaker.IsAssigned()
+	return masters < wanted && (isUnbalanced || wanted == 2)
 }
 
 // CountsAsWorker reports whether a node is a worker, or has no role and is not one of the initial masters.

@@ -41,6 +41,11 @@ var (
 			"and with p2p.dynamic_roles.",
 		Remedy: Advise("In a site with several masters, run %s.", OnSite.Run("muster node replace {@node}")),
 	})
+	DemotionAwaitsWitness = define(Definition{
+		Code: "DemotionAwaitsWitness", Type: TypeRoleChangeBlocked, Severity: Warning,
+		Message: "No master can reach the witness. Without it, the two remaining masters would not survive a failure.",
+		Remedy:  Advise("Start the witness, or correct p2p.witness. To keep the third master, set p2p.masters to 3."),
+	})
 	PromotionDelayed = define(Definition{
 		Code: "PromotionDelayed", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "The node should be a master, but has failed or was replaced before. It is promoted once it has been " +

@@ -59,7 +59,7 @@ var (
 	})
 	PromotionRequiresUpgrade = define(Definition{
 		Code: "PromotionRequiresUpgrade", Type: TypeControlPlaneDegraded, Severity: Warning,
-		Message: "Promotion of {@nodes} requires a newer version of Muster.",
+		Message: "Promotion of {@nodes} requires the version of Muster and K3s that the masters run.",
 		Remedy:  Advise("Run %s with the OS image of the other nodes, or upgrade the package.", startRollout),
 	})
 	PromotionDisabled = define(Definition{

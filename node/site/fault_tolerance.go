@@ -70,10 +70,12 @@ func (s *Snapshot) reachesTiebreaker(id roles.NodeID) bool {
 	return inEtcd && f.Witness.Tiebreaker == t.N
 }
 
-// ExpectsRedundancy reports whether any master may stop once all is healthy. That is never so for a sole master, nor for
-// two that get no tiebreaker, so their restarts have nothing to wait for.
+// ExpectsRedundancy reports whether any master may stop once all is healthy, and a promotion that is due has been made.
+// That is never so for a sole master, nor for two that get no tiebreaker, so their restarts have nothing to wait for.
 func (s *Snapshot) ExpectsRedundancy() bool {
-	return len(s.State.Masters()) > 2 || s.State.NeedsTiebreaker() || s.State.Tiebreaker.IsAssigned()
+	isRegainingMaster := s.State.IsMasterShort() && s.State.Reassignments.Due.Role.IsMaster()
+	hasWitness := s.State.NeedsTiebreaker() || s.State.Tiebreaker.IsAssigned()
+	return len(s.State.Masters()) > 2 || hasWitness || isRegainingMaster
 }
 
 // FaultTolerance returns which failures of masters the site survives now. Failures is 0 unless each master
@@ -100,7 +102,7 @@ func (s *Snapshot) FaultTolerance(status ledger.Status) api.FaultTolerance {
 	if t.Failures > 0 && s.State.Tiebreaker.IsAssigned() {
 		t.Witness = s.State.Tiebreaker.WitnessAddress()
 	}
-	t.PlainMajority = len(masters) == 2 && s.State.Policy.MasterCount() > 2 && !s.ExpectsRedundancy()
+	t.PlainMajority = len(masters) == 2 && s.State.Policy.MasterCount() > 2 && !s.State.Tiebreaker.IsAssigned()
 	return t
 }
 

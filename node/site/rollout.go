@@ -31,6 +31,9 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 		Values: s.Settings.Values, ConfigurationPending: s.IsConfigurationPending(),
 		WithoutKubernetes: !s.State.Policy.Kubernetes,
 	}
+	if due := s.State.Reassignments.Due; due.Role.IsMaster() {
+		p.Promotion = string(due.ID)
+	}
 	if s.IsCoordinator() {
 		p.Coordinator = string(s.Self)
 	}
@@ -70,8 +73,9 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 		if m.Alive && !settled && unexplained {
 			m.UnhealthyReason = condition.TypeRolloutProgressing.Pending("The node has just become reachable.")
 		}
-		isRejoining := n.health.Drained || s.State.Replacement.PlannedSuccessor() == id
-		if isRejoining || slices.Contains(s.State.Reassignments.Pending, id) {
+		isNewMaster := s.State.Roles[id].IsMaster() && n.health.Installing
+		m.Joining = m.Joining || (isNewMaster && IsJoiningEtcd(s.State, n.health))
+		if n.health.Drained || slices.Contains(s.State.Reassignments.Pending, id) {
 			p.Reassigning = append(p.Reassigning, m.ID)
 		}
 		p.Machines = append(p.Machines, m)

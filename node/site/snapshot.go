@@ -16,6 +16,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/membership"
 	"github.com/muster-edge/muster/roles"
@@ -54,8 +55,10 @@ type nodeState struct {
 	// poweredOnAt is when the node's facts last ended a shutdown, or zero. They can arrive before gossip sees the node, and
 	// the time for which it was shut down must not then count as a failure.
 	poweredOnAt time.Time
-	// One of readySince and unreadySince is set; see [roles.Health.ReadyFor].
+	// At most one of readySince and unreadySince is set; see [roles.Health.ReadyFor]. generation is the role generation to
+	// which they apply.
 	readySince, unreadySince time.Time
+	generation               int
 	// suspected is [membership.Member.Suspected].
 	suspected bool
 	// When etcd began to report the node dead, and when all other etcd members stopped serving. Zero if that is not the
@@ -299,6 +302,7 @@ func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.
 	}
 	level := roles.FeatureLevel(s.View)
 	serving := map[string]bool{} // SharedSettings of the serving masters
+	var minors []int             // of their K3s
 	for node, id := range d.peers {
 		before := w.previous(node, now)
 		n := &nodeState{since: before.since, poweredOnAt: before.poweredOnAt}
@@ -316,6 +320,9 @@ func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.
 			n.health.WitnessReachable = isLiveMaster && n.facts.Witness.IsFrom(s.State.Policy.Witness)
 			if k := n.facts.Kubernetes; k.Serving && s.State.Roles[node].IsMaster() {
 				serving[k.SharedSettings] = true
+				if n.health.Alive {
+					minors = append(minors, n.facts.Rollout.K3s.Minor)
+				}
 			}
 		}
 		if before.health.ShutDown && !n.health.ShutDown {
@@ -323,15 +330,12 @@ func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.
 		}
 		lease := s.RolloutState.Leases[string(node)]
 		n.health.Drained = lease.Kind == rollout.KindReassignment && lease.Started
-		if n.health.Alive && (n.health.K8sReady || !s.State.Policy.Kubernetes) {
-			n.readySince = cmp.Or(before.readySince, now)
-		} else {
-			n.unreadySince = cmp.Or(before.unreadySince, now)
-		}
 		s.nodes.byID[node] = n
 	}
-	for _, n := range s.nodes.all() {
+	for id, n := range s.nodes.all() {
 		n.health.SettingsMismatch = n.hasFacts && len(serving) > 0 && !serving[n.facts.Kubernetes.SharedSettings]
+		n.health.HasOlderK3s = len(minors) > 0 && !n.facts.Rollout.K3s.IsZero() && n.facts.Rollout.K3s.Minor < slices.Min(minors)
+		n.trackReadiness(s.State, id, w.previous(id, now), now)
 	}
 	if s.State.Policy.UsesEtcd() { // not State.UsesEtcd: a report may be the first sign that etcd exists
 		w.observeEtcd(s, now)
@@ -347,12 +351,31 @@ func (w *Watcher) previous(id roles.NodeID, now time.Time) *nodeState {
 	return cmp.Or(w.last.nodes.byID[id], &nodeState{since: now})
 }
 
+// trackReadiness continues the node's time as Ready or as unready. A new master is not late while the site itself holds it
+// up, for a tiebreaker or for the image that the other masters run.
+func (n *nodeState) trackReadiness(state roles.State, id roles.NodeID, before *nodeState, now time.Time) {
+	generation := state.RoleGenerations[id]
+	n.generation = generation.N
+	awaitsTiebreaker := generation.IsPending() && state.IsAwaitingTiebreaker()
+	awaitsImage := n.health.HasOlderK3s && n.facts.Image != "" && n.health.Installing
+	switch {
+	case n.health.Alive && (n.health.K8sReady || !state.Policy.Kubernetes):
+		n.readySince = cmp.Or(before.readySince, now)
+	case state.Roles[id].IsMaster() && (awaitsTiebreaker || awaitsImage):
+	case n.generation != before.generation:
+		n.unreadySince = now
+	default:
+		n.unreadySince = cmp.Or(before.unreadySince, now)
+	}
+}
+
 // applyFacts updates the node's health from its facts.
 func (n *nodeState) applyFacts(state roles.State, level int) {
 	h, f := &n.health, n.facts
 	h.Conflict = h.Conflict || (h.Alive && f.Conflict) // an offline node has no conflict
 	h.K8sReady, h.CAHash = f.Kubernetes.HasJoined(), f.Kubernetes.CAHash
 	h.Stopped, h.HasVolumes, h.Corrupt = f.Kubernetes.Stopped, f.Kubernetes.HasVolumes, f.Kubernetes.Corrupt
+	h.Installing = f.Phase == api.PhaseInstalling
 	h.LANs = f.LANs
 	// A node that does not return with the rest of its site has failed.
 	h.ShutDown = f.ShutDown && (h.Alive || !f.SiteShutDown)

@@ -23,8 +23,12 @@
 //   - Names are unique among members. A removed member's name is free again, but a number is not reused. A node is
 //     renamed only while no storage is bound to its name.
 //   - There are never more masters than configured. A preferred role or name is reached, or the [Plan] explains why not.
-//   - A working master gives up its role or name only after it has drained under a lease, and among three or more
-//     healthy masters. These changes end, even if a preferred machine keeps failing (see reassignment.go).
+//   - A working node gets another name or role only after it has drained under a lease, one node at a time. The
+//     exceptions are a user's request, a node that takes the place of a failed one, and a promotion for which a site that
+//     is a master short has waited too long.
+//   - A master is renamed, or gives its role to a preferred node, only among three or more healthy masters. These changes
+//     end, even if a preferred machine keeps failing (see reassignment.go).
+//   - Every replacement ends. Only the time in which its successor waits for a tiebreaker or an image does not count.
 //   - Every member has a role, or the [Plan] explains why not.
 //   - Wall clocks are never compared. A node is considered lost only after the current coordinator has observed it as
 //     unreachable for long enough; see [roles.Input].

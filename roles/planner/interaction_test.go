@@ -141,6 +141,10 @@ func (s *script) run(w *bytes.Buffer, words []string) error {
 	case "volumes":
 		s.nodes[names[0]].volumes = true
 	case "execute":
+		if s.state.Replacement == nil {
+			fmt.Fprintln(w, "no replacement is open")
+			break
+		}
 		if !s.state.Replacement.Started {
 			s.execute(*s.state.Replacement)
 		}
@@ -264,8 +268,12 @@ func (s *script) runFound(w *bytes.Buffer, by roles.NodeID) {
 	}
 }
 
-// runPlan lets the coordinator plan once and commits all decisions, or the first commit=N of them.
+// runPlan lets the coordinator plan once and commits all decisions, or the first commit=N of them. If a change is
+// then due, its node drains under a lease, and the coordinator plans again.
 func (s *script) runPlan(w *bytes.Buffer, options map[string]string) error {
+	if s.drained != "" {
+		s.stepLease()
+	}
 	plan := Next(s.input())
 	limit := len(plan.Decisions)
 	if value, set := options["commit"]; set {
@@ -292,6 +300,11 @@ func (s *script) runPlan(w *bytes.Buffer, options map[string]string) error {
 	}
 	if again := Next(s.input()).Decisions; limit == len(plan.Decisions) && len(again) > 0 {
 		return fmt.Errorf("decisions are left: %v", again)
+	}
+	if due := s.state.Reassignments.Due.ID; due != "" && s.drained == "" {
+		fmt.Fprintf(w, "%s drains under its lease\n", due)
+		s.stepLease()
+		return s.runPlan(w, options)
 	}
 	return nil
 }

@@ -40,7 +40,7 @@ func (p masterSlot) assessLoss() (*roles.Replacement, condition.List) {
 		return nil, condition.OnlyMasterLost.New().List()
 	case h.ShutDown:
 		return nil, h.Absence(p.holder).List()
-	case h.HoldsLease:
+	case h.MayBeRebooting():
 		return nil, condition.RebootedMasterMissing.New("node", p.holder).List()
 	case p.isInitialising():
 		return nil, nil // superviseInit acts first
@@ -105,7 +105,7 @@ func (p masterSlot) isReplacementDue() bool {
 // the loss timeout.
 func (p masterSlot) restartingPeer() roles.NodeID {
 	for _, other := range slotHolders(p.State) {
-		if other != p.holder && p.Health[other].HoldsLease && p.DeadFor(other) < lossTimeout(p.State) {
+		if other != p.holder && p.Health[other].MayBeRebooting() && p.DeadFor(other) < lossTimeout(p.State) {
 			return other
 		}
 	}

@@ -111,6 +111,8 @@ type planner struct {
 	Plan
 
 	blocked condition.List // see [roles.Reassignments]
+	// resize is the promotion or demotion that brings the masters closer to their number, and needs only its lease.
+	resize roles.Reassignment
 }
 
 func (p *planner) decide(d roles.Decision) {

@@ -155,7 +155,7 @@ func (h *stateMachine) checkCancellation(t *rapid.T, state roles.State) {
 // checkReplacement checks the replacement rules against the simulation's ground truth.
 func (h *stateMachine) checkReplacement(t *rapid.T, state roles.State, r roles.Replacement) {
 	if r.Planned {
-		h.checkReassignment(t, state, r.Old, r.Successor)
+		h.checkReassignment(t, state, r.Old, state.Reassignments.Due.Successor)
 		return
 	}
 	open := state.Replacement
@@ -177,6 +177,7 @@ func (h *stateMachine) checkReplacement(t *rapid.T, state roles.State, r roles.R
 	}
 	if state.Policy.MasterCount() < len(slotHolders(state)) {
 		require.Empty(t, r.Successor, "the site has too many masters, and gets another one")
+		require.False(t, h.runsPods(state, r.Old), "a working master is demoted without a drain")
 		return
 	}
 	if r.Successor == "" && r.Old == thirdMaster(state) {
@@ -202,4 +203,11 @@ func (h *stateMachine) checkReplacement(t *rapid.T, state roles.State, r roles.R
 	if r.Survivor != "" {
 		require.False(t, h.isEtcdServing() || state.IsFormed(), "etcd is cut down without need")
 	}
+}
+
+// runsPods reports whether a node works in a cluster that may be in use.
+func (h *stateMachine) runsPods(state roles.State, id roles.NodeID) bool {
+	m := h.nodes[id]
+	hasNode := m.ready && m.data.Epoch != 0 && !state.RoleGenerations[id].IsPending()
+	return mayHavePods(state) && hasNode && h.inService(id) && !m.Conflict
 }

@@ -2,6 +2,7 @@ package planner
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -304,14 +305,15 @@ func (h *stateMachine) next(t *rapid.T) []roles.Decision {
 		case roles.Rename:
 			hasNode := before.CAHash() != "" && h.state.Names[d.ID] != ""
 			require.False(t, hasNode && h.nodes[d.ID].volumes, "renamed with a local volume")
-			if !before.RoleGenerations[d.ID].IsPending() {
+			if takesOver := slices.Contains(slices.Collect(maps.Values(before.RemovedNames)), d.Name); !takesOver {
 				h.checkReassignment(t, before, d.ID, "")
 			}
 		case roles.CancelReplacement:
 			h.checkCancellation(t, before)
 		case roles.Promote:
-			require.True(t, h.inService(d.ID) && !h.nodes[d.ID].Conflict && !h.nodes[d.ID].lease,
-				"promoted while it is away")
+			isRestarting := h.nodes[d.ID].lease && before.Reassignments.Due.ID != d.ID
+			require.True(t, h.inService(d.ID) && !h.nodes[d.ID].Conflict && !isRestarting, "promoted while it is away")
+			require.True(t, d.ID == h.drained || !h.runsPods(before, d.ID), "a working node is promoted without a drain")
 			require.True(t, before.Policy.DynamicRoles && before.Policy.HA, "promoted though nobody may be")
 		case roles.TransferRole:
 			if d.Successor != "" && d.Successor != d.Old {

@@ -28,6 +28,8 @@ func TestPlanner_NeverGivesTiebreakerAnotherPair(t *testing.T) {
 		// Most random actions do not advance the site, so some come in the order in which they would.
 		actions["plan and execute"] = func(t *rapid.T) {
 			h.commitPlan(t)
+			h.stepLease()
+			h.commitPlan(t)
 			h.startAll(t)
 			for i := 0; i < 2 && h.state.Replacement != nil; i++ {
 				h.executeNow(t)
@@ -50,6 +52,8 @@ func TestPlanner_DemotesThirdMasterThatCannotJoin(t *testing.T) {
 		h.setMasters(rapid.SampledFrom([]int{3, 5}).Draw(t, "masters"))
 		h.state.Policy.DynamicRoles = true
 		h.addWorker(t)
+		h.commitPlan(t)
+		h.stepLease()
 		h.commitPlan(t)
 		third := thirdMaster(*h.state)
 		require.NotEmpty(t, third)

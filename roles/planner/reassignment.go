@@ -66,15 +66,26 @@ func (p *planner) block(id roles.NodeID, c condition.Condition) {
 	}
 }
 
-// planReassignments brings the members to their preferred roles and names, one at a time. It marks one change as due,
-// and makes it once the node has drained under a restart lease. Until then, every plan checks it again.
+// mayHavePods reports whether the site has a cluster that may be in use.
+func mayHavePods(s roles.State) bool { return s.Policy.Kubernetes && s.IsFormed() }
+
+// isWorking reports whether a member does its job, or did so a moment ago. Only a planned change takes it out of the
+// cluster. Any other member has nothing to lose, or would not use a lease.
+func (p *planner) isWorking(id roles.NodeID) bool {
+	h := p.Health[id]
+	hasNoNode := h.Installing || p.State.RoleGenerations[id].IsPending()
+	return !hasNoNode && !h.Corrupt && !p.isUnavailable(id)
+}
+
+// planReassignments makes the planned changes of working nodes: renames, promotions and demotions. It marks one change as
+// due, and makes it once the node has drained under a restart lease. Until then, every plan checks it again.
 func (p *planner) planReassignments() {
 	due := p.State.Reassignments.Due
 	if due.Successor != "" && p.Health[due.ID].HoldsLease && p.hasFailed(due.Successor) {
 		p.recordFailure(due.Successor) // it has cost a drain
 	}
-	var next roles.Reassignments
-	for _, r := range append(p.roleMoves(), p.renames()...) {
+	next := roles.Reassignments{Pending: p.resizedNodes()}
+	for _, r := range p.wantedReassignments() {
 		switch reason := p.reassignmentBlocker(r); {
 		case reason.Code != "":
 			p.block(r.ID, reason)
@@ -101,15 +112,50 @@ func (p *planner) planReassignments() {
 	}
 }
 
-func (p *planner) reassign(r roles.Reassignment) {
-	if r.Successor == "" {
-		p.decide(roles.Rename{ID: r.ID, Name: r.Name, Generation: p.State.RoleGenerations[r.ID].N})
-		return
+// resizedNodes returns the nodes whose roles have yet to change, because the site has too many or too few masters.
+func (p *planner) resizedNodes() (ids []roles.NodeID) {
+	after := &planner{Input: p.Input}
+	for after.surplusMaster() != "" {
+		ids = append(ids, after.surplusMaster())
+		after.State = after.State.Clone()
+		after.State.Roles[ids[len(ids)-1]] = roles.Worker
 	}
-	p.decide(roles.OpenReplacement{Replacement: roles.Replacement{
-		Old: r.ID, EtcdMember: p.Health[r.ID].EtcdMember, Successor: r.Successor, Step: roles.StepRemove, Planned: true,
-		Reason: "another node is preferred as a master",
-	}})
+	if len(p.nextPromotions()) == 0 || !p.State.Policy.DynamicRoles || !mayHavePods(p.State) {
+		return ids
+	}
+	workers, vacancies := p.slot("").successors(), p.State.Policy.MasterCount()-len(slotHolders(p.State))
+	return workers[:min(len(workers), vacancies)]
+}
+
+// wantedReassignments returns the changes in the order in which they become due. Renames go first, because a master needs
+// two others for one. No role moves until the number of masters is right.
+func (p *planner) wantedReassignments() []roles.Reassignment {
+	switch renames := p.renames(); {
+	case len(p.resizedNodes()) == 0:
+		return append(renames, p.roleMoves()...)
+	case p.resize.ID == "":
+		return renames
+	case p.State.IsMasterShort():
+		return slices.Insert(renames, 0, p.resize)
+	default:
+		return append(renames, p.resize)
+	}
+}
+
+func (p *planner) reassign(r roles.Reassignment) {
+	switch r.Role {
+	case roles.None:
+		p.decide(roles.Rename{ID: r.ID, Name: r.Name, Generation: p.State.RoleGenerations[r.ID].N})
+	case roles.Worker:
+		demotion := p.demotion(r.ID, surplusReason(p.State))
+		if r.Successor != "" {
+			demotion.Reason = "another node is preferred as a master"
+		}
+		demotion.Planned = true
+		p.decide(roles.OpenReplacement{Replacement: demotion})
+	default:
+		p.promote(r.ID)
+	}
 }
 
 func (p *planner) recordFailure(id roles.NodeID) {
@@ -132,7 +178,7 @@ func (p *planner) roleMoves() (moves []roles.Reassignment) {
 		isPreferred := preferredRole(s, m) == roles.Master
 		switch reason := p.successorBlocker(m); {
 		case outranks && reason.IsZero():
-			moves = append(moves, roles.Reassignment{ID: masters[0].ID, Successor: m.ID})
+			moves = append(moves, roles.Reassignment{ID: masters[0].ID, Role: roles.Worker, Successor: m.ID})
 			masters = masters[1:]
 		case !isPreferred:
 		case outranks:
@@ -156,12 +202,14 @@ func (p *planner) successorBlocker(m roles.Member) condition.Condition {
 		return condition.ReassignmentRequiresNode.New("node", m.ID)
 	case failures > 0 && !p.isStable(m.ID):
 		return condition.PromotionDelayed.New("time", stableTime(failures))
+	case p.Health[m.ID].HasOlderK3s:
+		return condition.PromotionRequiresUpgrade.New("nodes", []string{string(m.ID)})
 	}
 	return condition.First(promotionBlockers(p.Input, m)...)
 }
 
-// renames returns the renames that need a lease, and makes the others: of a node that is rejoining the cluster anyway,
-// and of a reinstalled worker. That must have its name back before the pods of its old volumes create new ones on it.
+// renames returns the renames that need a lease, and makes the others. A machine that takes a removed node's place must
+// have that name before the pods of its old volumes create new ones on it.
 func (p *planner) renames() (all []roles.Reassignment) {
 	for _, m := range p.State.ActiveMembers() {
 		r := roles.Reassignment{ID: m.ID, Name: p.preferredName(m)}
@@ -169,9 +217,9 @@ func (p *planner) renames() (all []roles.Reassignment) {
 		if role == roles.None || current == "" || r.Name == current {
 			continue
 		}
-		isNewcomer := (role == roles.Worker || !p.State.Policy.Kubernetes) && current == numberedName(p.State, m)
-		takesOver := isNewcomer && slices.Contains(earlierNames(p.State, m), r.Name)
-		needsNoLease := (takesOver || p.State.RoleGenerations[m.ID].IsPending()) && !p.State.Replacement.Stops(m.ID)
+		isInEtcd := role.IsMaster() && p.State.Policy.Kubernetes && !p.State.RoleGenerations[m.ID].IsPending()
+		takesOver := current == numberedName(p.State, m) && p.wasUsed(r.Name)
+		needsNoLease := takesOver && !isInEtcd && !p.State.Replacement.Stops(m.ID)
 		if needsNoLease && p.nameBlocker(r).IsZero() {
 			p.reassign(r)
 		} else {
@@ -194,6 +242,9 @@ func (p *planner) nameBlocker(r roles.Reassignment) condition.Condition {
 
 // reassignmentBlocker returns why a change cannot be made now. The condition has a code unless time alone will help.
 func (p *planner) reassignmentBlocker(r roles.Reassignment) condition.Condition {
+	if r == p.resize {
+		return p.resizeBlocker()
+	}
 	s, isMove := p.State, r.Successor != ""
 	involved := []roles.NodeID{cmp.Or(r.Successor, r.ID)}
 	masterLeaves := isMove || (s.Roles[r.ID].IsMaster() && s.Policy.Kubernetes)
@@ -225,7 +276,28 @@ func (p *planner) reassignmentBlocker(r roles.Reassignment) condition.Condition 
 	}
 	canSpareMaster := s.IsFormed() && !s.Tiebreaker.IsAssigned() && p.slot(r.ID).removalBlocker(false).IsZero()
 	if s.Replacement != nil || (masterLeaves && !canSpareMaster) {
-		return condition.TypeRoleChanging.Pending("The change of the node's name or role is waiting for another change.")
+		return awaitsOtherChange()
+	}
+	return condition.Condition{}
+}
+
+func awaitsOtherChange() condition.Condition {
+	return condition.TypeRoleChanging.Pending("The change of the node's name or role is waiting for another change.")
+}
+
+// resizeBlocker returns what p.resize waits for. A site that is a master short waits neither for another node's change nor
+// for an upgrade: the lease orders the first, and the new master catches up before it joins.
+func (p *planner) resizeBlocker() condition.Condition {
+	r, isUrgent := p.resize, p.State.IsMasterShort()
+	for _, m := range p.State.ActiveMembers() {
+		isOwnLease := m.ID == r.ID && r == p.State.Reassignments.Due
+		goesFirst := m.ID == r.ID || !isUrgent
+		if p.Health[m.ID].Drained && !isOwnLease && goesFirst {
+			return awaitsOtherChange()
+		}
+	}
+	if r.Role.IsMaster() && p.Health[r.ID].HasOlderK3s && !isUrgent {
+		return condition.PromotionRequiresUpgrade.New("nodes", []string{string(r.ID)})
 	}
 	return condition.Condition{}
 }
@@ -269,8 +341,7 @@ func (p *planner) acceptsNoPods() bool {
 		if role == roles.Worker && p.DeadFor(id) == 0 && !slices.ContainsFunc(p.State.Row(id).Taints, repels) {
 			return false
 		}
-		generation := p.State.RoleGenerations[id]
-		hasPromoted = hasPromoted || (role.IsMaster() && generation.N > generation.Renames)
+		hasPromoted = hasPromoted || (role.IsMaster() && p.State.RoleGenerations[id].HasChangedRole())
 	}
 	return hasPromoted && slices.ContainsFunc(p.MasterTaints, repels)
 }

@@ -49,6 +49,9 @@ func (s *simulation) stepLease() {
 func (h *stateMachine) checkReassignment(t *rapid.T, s roles.State, id, successor roles.NodeID) {
 	require.Equal(t, id, h.drained, "it has not drained under the lease")
 	require.Nil(t, s.Replacement, "two changes at a time")
+	if s.Reassignments.Due.Role != roles.None && s.Reassignments.Due.Successor == "" {
+		return // the number of masters changes, under the rules of any promotion or removal
+	}
 	involved := []roles.NodeID{cmp.Or(successor, id)}
 	if successor != "" || (s.Roles[id].IsMaster() && s.Policy.Kubernetes) {
 		require.GreaterOrEqual(t, len(s.Masters()), 3)
@@ -97,7 +100,7 @@ func TestReassignment_ReachesTableInWindow(t *testing.T) {
 		require.Equal(t, before.Names, h.state.Names)
 
 		h.windowClosed = false
-		h.run(t, 30)
+		h.run(t, 40)
 		for name, row := range table {
 			require.Equal(t, name, h.state.Names[row.ID])
 			require.Equal(t, row.Role.IsMaster(), h.state.Roles[row.ID].IsMaster(), name)
@@ -127,7 +130,7 @@ func TestReassignment_SettlesAlthoughPreferredMachineKeepsFailing(t *testing.T) 
 		for range 3 {
 			for range rapid.IntRange(1, 9).Draw(t, "uptime") {
 				before := h.drained
-				if h.run(t, 1); before == "" && h.drained != "" {
+				if h.run(t, 1); before == "" && h.state.Roles[h.drained].IsMaster() {
 					drains++
 				}
 			}
@@ -195,8 +198,11 @@ func TestReassignment_ReportsWhyItIsNotDue(t *testing.T) {
 		"offline master":       {rename, func(in *roles.Input) { lose(in, "b", time.Second) }, condition.ReassignmentRequiresNode},
 		"offline successor":    {promote, func(in *roles.Input) { lose(in, "w", time.Second) }, condition.ReassignmentRequiresNode},
 		"new successor":        {promote, func(in *roles.Input) { in.Health["w"] = roles.Health{Alive: true, K8sReady: true} }, ""},
-		"no dynamic roles":     {promote, func(in *roles.Input) { in.State.Policy.DynamicRoles = false }, condition.RoleMoveManual},
-		"no successor":         {roles.NodeTable{"a": {Role: roles.Worker}, "w": {Role: roles.Worker}}, nil, condition.WorkerPreferenceUnmet},
+		"older successor": {promote, func(in *roles.Input) {
+			in.Health["w"] = roles.Health{Alive: true, K8sReady: true, ReadyFor: time.Hour, HasOlderK3s: true}
+		}, condition.PromotionRequiresUpgrade},
+		"no dynamic roles": {promote, func(in *roles.Input) { in.State.Policy.DynamicRoles = false }, condition.RoleMoveManual},
+		"no successor":     {roles.NodeTable{"a": {Role: roles.Worker}, "w": {Role: roles.Worker}}, nil, condition.WorkerPreferenceUnmet},
 		"earlier failures": {promote, func(in *roles.Input) {
 			in.State.ApplyInPlace(roles.RecordFailure{ID: "w", Count: 2})
 		}, condition.PromotionDelayed},
@@ -225,7 +231,7 @@ func TestTable_TakesPrecedenceOverOwnFile(t *testing.T) {
 	in := healthySite()
 	join(in, roles.Member{ID: "n", Hostname: "own", StaticRole: roles.Master, MACs: "aa bb"})
 	require.Equal(t, roles.Worker, in.State.Roles["n"])
-	require.Equal(t, roles.Reassignment{ID: "c", Successor: "n"}, in.State.Reassignments.Due)
+	require.Equal(t, roles.Reassignment{ID: "c", Role: roles.Worker, Successor: "n"}, in.State.Reassignments.Due)
 	in.State.Table = roles.NodeTable{"listed": {MAC: "bb", Role: roles.Worker}}
 	commit(in)
 	require.Equal(t, roles.Reassignment{ID: "n", Name: "listed"}, in.State.Reassignments.Due)
@@ -253,18 +259,120 @@ func TestReplacement_OverridesPreferenceAndReportsTaints(t *testing.T) {
 	require.True(t, in.State.Reassignments.Blocked.Has(condition.NoSchedulableNode))
 }
 
-func TestReassignment_ReplacesSuccessorThatNeverBecomesReady(t *testing.T) {
+// drain lets a node start the lease of its reassignment.
+func drain(in *roles.Input, id roles.NodeID) {
+	h := in.Health[id]
+	h.Drained, h.HoldsLease = true, true
+	in.Health[id] = h
+}
+
+// rejoinAsWorker completes a node's pending change, and releases its lease.
+func rejoinAsWorker(in *roles.Input, id roles.NodeID) {
+	generation := in.State.RoleGenerations[id]
+	generation.Cleared, generation.FormerName = generation.N, ""
+	in.State.RoleGenerations[id] = generation
+	in.Health[id] = roles.Health{Alive: true, K8sReady: true, ReadyFor: time.Hour}
+}
+
+// demoteForPreferredWorker takes a role move from c to w up to the point at which c is a worker again.
+func demoteForPreferredWorker(t *testing.T, table roles.NodeTable) *roles.Input {
+	t.Helper()
 	in := healthySite()
-	in.State.Table = roles.NodeTable{"w": {Role: roles.Master}}
+	in.State.Table = table
 	commit(in)
-	drained := in.Health["c"]
-	drained.Drained, drained.HoldsLease = true, true
-	in.Health["c"] = drained
+	drain(in, "c")
 	finishRemoval(in)
-	in.Health["c"], in.Health["w"] = in.Health["w"], roles.Health{Alive: true, UnreadyFor: readyTimeout}
+	rejoinAsWorker(in, "c")
+	commit(in)
+	require.Equal(t, []roles.NodeID{"a", "b"}, in.State.Masters())
+	require.Equal(t, roles.Promotion("w"), in.State.Reassignments.Due)
+	return in
+}
+
+func TestRoleMove_PromotesSuccessorUnderItsOwnLease(t *testing.T) {
+	in := demoteForPreferredWorker(t, roles.NodeTable{"w": {Role: roles.Master}})
+	drain(in, "w")
+	commit(in)
+	require.Equal(t, []roles.NodeID{"a", "b", "w"}, in.State.Masters())
+}
+
+func TestRoleMove_DoesNotLeaveSiteShortOfMaster(t *testing.T) {
+	table := roles.NodeTable{"w": {Role: roles.Master}, "c": {Role: roles.Worker}}
+	t.Run("the successor gets no lease", func(t *testing.T) {
+		in := demoteForPreferredWorker(t, table)
+		in.DueFor = readyTimeout
+		commit(in)
+		require.Equal(t, []roles.NodeID{"a", "b", "w"}, in.State.Masters())
+	})
+	t.Run("the successor is lost", func(t *testing.T) {
+		in := demoteForPreferredWorker(t, table)
+		in.Health["w"] = roles.Health{DeadFor: time.Second}
+		commit(in)
+		drain(in, "c")
+		commit(in)
+		require.Equal(t, []roles.NodeID{"a", "b", "c"}, in.State.Masters())
+		require.Equal(t, 1, in.State.RoleGenerations["w"].Failures)
+	})
+	t.Run("the successor never joins", func(t *testing.T) {
+		in := demoteForPreferredWorker(t, table)
+		drain(in, "w")
+		commit(in)
+		in.Health["w"] = roles.Health{Alive: true, UnreadyFor: readyTimeout}
+		finishRemoval(in)
+		require.Equal(t, []roles.NodeID{"a", "b", "c"}, in.State.Masters())
+		require.Equal(t, 1, in.State.RoleGenerations["w"].Failures)
+	})
+}
+
+// One row gives a worker a name and a master's role. A volume may be bound to its name until it has drained.
+func TestRename_OfSuccessorWaitsForItsOwnTurn(t *testing.T) {
+	in := healthySite()
+	in.State.Table = roles.NodeTable{"nuc1": {Serial: "w", Role: roles.Master}}
+	commit(in)
+	require.Equal(t, roles.Reassignment{ID: "w", Name: "nuc1"}, in.State.Reassignments.Due)
+
+	lose(in, "c", time.Hour)
 	finishRemoval(in)
-	require.Equal(t, []roles.NodeID{"a", "b", "c"}, in.State.Masters())
-	require.Equal(t, 1, in.State.RoleGenerations["w"].Failures)
+	require.Equal(t, roles.MasterHA, in.State.Roles["w"], "a failed master's successor needs no lease")
+	require.Equal(t, "w", in.State.Names["w"])
+}
+
+func TestReplacement_EndsIfSuccessorNeverJoins(t *testing.T) {
+	for _, hasOtherWorker := range []bool{false, true} {
+		in := healthySite()
+		lose(in, "c", time.Hour)
+		finishRemoval(in)
+		in.Health["c"] = roles.Health{DeadFor: time.Hour}
+		if hasOtherWorker {
+			rejoinAsWorker(in, "c")
+		}
+		in.Health["w"] = roles.Health{Alive: true, Voter: true, UnreadyFor: readyTimeout}
+		commit(in)
+		if hasOtherWorker {
+			require.EqualValues(t, "c", in.State.Replacement.Successor)
+		} else {
+			require.Nil(t, in.State.Replacement, "no node could restart")
+		}
+	}
+}
+
+func TestDemotion_ToTwoMastersWaitsForWitnessAndLease(t *testing.T) {
+	in := healthySite()
+	in.State.Policy.AdditionalMasters, in.State.Policy.Witness = 1, "witness1-x@192.0.2.9:4849"
+	require.True(t, Next(*in).Waiting.Has(condition.DemotionAwaitsWitness))
+	commit(in)
+	require.Equal(t, roles.Reassignments{Pending: []roles.NodeID{"c"}}, in.State.Reassignments, "the change is not done")
+
+	a := in.Health["a"]
+	a.WitnessReachable = true
+	in.Health["a"] = a
+	commit(in)
+	require.Equal(t, roles.Reassignment{ID: "c", Role: roles.Worker}, in.State.Reassignments.Due)
+	require.Nil(t, in.State.Replacement)
+
+	drain(in, "c")
+	finishRemoval(in)
+	require.Equal(t, []roles.NodeID{"a", "b"}, in.State.Masters())
 }
 
 func TestReinstalledMachine_TakesOverOnlyAfterRemoval(t *testing.T) {

@@ -91,7 +91,8 @@ func (p *planner) transferRole(r roles.Replacement) {
 	chosen, _ := p.State.Member(r.Successor)
 	holders := slotHolders(p.State)
 	isSurplus := len(holders) > p.State.Policy.MasterCount() || (r.Old == thirdMaster(p.State) && isPairIncomplete(p.Input))
-	if slices.Contains(holders, r.Old) && p.State.Policy.HA && !isSurplus {
+	needsSuccessor := p.State.Policy.HA && !isSurplus && !r.Planned
+	if slices.Contains(holders, r.Old) && needsSuccessor {
 		if successor = r.Successor; !canPromote(p.Input, chosen) {
 			successor = p.slot(r.Old).successor()
 		}
@@ -103,11 +104,10 @@ func (p *planner) transferRole(r roles.Replacement) {
 	// Without a record of the failure, the role would move straight back to the node.
 	old, _ := p.State.Member(r.Old)
 	next, _ := p.State.Member(successor)
-	isDemoted := successor != "" && !r.RemoveNode && !r.Planned
+	isDemoted := successor != "" && !r.RemoveNode
 	isOutranked := func(m roles.Member) bool { return rankOf(p.State, m) < rankOf(p.State, old) }
-	if r.Planned && successor != r.Successor {
-		p.recordFailure(r.Successor)
-	} else if isDemoted && slices.ContainsFunc(append(mastersByRank(p.State), next), isOutranked) {
+	mayReturn := p.hasFailedToJoin(r.Old) || slices.ContainsFunc(append(mastersByRank(p.State), next), isOutranked)
+	if isDemoted && mayReturn {
 		p.recordFailure(r.Old)
 	}
 	p.decide(roles.TransferRole{Old: r.Old, Successor: successor, RemoveNode: r.RemoveNode, Reason: r.Reason})
@@ -132,25 +132,50 @@ func (p *planner) surplusMaster() (last roles.NodeID) {
 	return cmp.Or(thirdMaster(p.State), last)
 }
 
+// planSurplus demotes a master that the site no longer needs. A working one first waits for the witness of a future pair,
+// and for its lease.
 func (p *planner) planSurplus() {
-	last, wanted := p.surplusMaster(), p.State.Policy.MasterCount()
-	reason := "the policy now specifies " + pluralize(wanted, "master")
+	last, reason := p.surplusMaster(), surplusReason(p.State)
+	isWorking := p.isWorking(last)
 	if last == "" {
-		last, reason = strandedThird(p.Input), "it cannot join while another master has failed"
+		last, reason, isWorking = strandedThird(p.Input), "it cannot join while another master has failed", false
 	}
 	if last == "" || p.State.Replacement != nil {
 		return
 	}
-	if blockers := RequestBlockers(p.Input, last, roles.RequestRemove); len(blockers) > 0 {
+	blockers := RequestBlockers(p.Input, last, roles.RequestRemove)
+	if len(blockers) == 0 && isWorking && p.awaitsWitness() {
+		blockers = condition.DemotionAwaitsWitness.New().List()
+	}
+	switch {
+	case len(blockers) > 0:
 		p.wait(last, append(condition.TypeRoleChangeBlocked.Warning(
 			"The master should become a worker, because {reason}, but the demotion is blocked.",
 			"reason", reason).List(), blockers...)...)
-		return
+	case isWorking && mayHavePods(p.State):
+		p.resize = roles.Reassignment{ID: last, Role: roles.Worker}
+	default:
+		p.decide(roles.OpenReplacement{Replacement: p.demotion(last, reason)})
 	}
-	p.decide(roles.OpenReplacement{Replacement: roles.Replacement{
-		Old: last, EtcdMember: p.Health[last].EtcdMember, Survivor: p.slot(last).survivor(true), Step: roles.StepRemove,
+}
+
+// demotion returns the replacement that makes a master a worker, and names no successor.
+func (p *planner) demotion(id roles.NodeID, reason string) roles.Replacement {
+	return roles.Replacement{
+		Old: id, EtcdMember: p.Health[id].EtcdMember, Survivor: p.slot(id).survivor(true), Step: roles.StepRemove,
 		Reason: reason,
-	}})
+	}
+}
+
+func surplusReason(s roles.State) string {
+	return "the policy now specifies " + pluralize(s.Policy.MasterCount(), "master")
+}
+
+// awaitsWitness reports whether the next demotion would leave two masters whose witness does not answer.
+func (p *planner) awaitsWitness() bool {
+	masters := slotHolders(p.State)
+	leavesNewPair := len(masters) == 3 && p.State.Policy.MasterCount() == 2 && !p.State.Tiebreaker.IsAssigned()
+	return leavesNewPair && !slices.ContainsFunc(masters, func(id roles.NodeID) bool { return p.Health[id].WitnessReachable })
 }
 
 func pluralize(n int, noun string) string {
@@ -168,6 +193,10 @@ func (p *planner) superviseMaster(id roles.NodeID) {
 	}
 	if p.IsAlive(id) && p.Health[id].Corrupt {
 		p.repairMaster(id)
+		return
+	}
+	if p.hasFailedToJoin(id) {
+		p.replaceStalledMaster(id)
 		return
 	}
 	lost, reasons := p.slot(id).assessLoss()
@@ -190,20 +219,37 @@ func (p *planner) repairMaster(id roles.NodeID) {
 	}
 }
 
+// hasFailedToJoin reports whether a live master is still no voter of etcd, long after it got a new role or name.
+func (p *planner) hasFailedToJoin(id roles.NodeID) bool {
+	h := p.Health[id]
+	hasRejoined := p.State.HasEtcd() && p.State.RoleGenerations[id].N > 0
+	isOverdue := p.IsAlive(id) && h.UnreadyFor >= readyTimeout
+	return hasRejoined && isOverdue && !h.IsEtcdVoter()
+}
+
+// replaceStalledMaster gives the role of a master that has failed to join to a stable worker, if there is one. Each such
+// failure extends a node's [stableTime], so the attempts become rare if the fault is the cluster's.
+func (p *planner) replaceStalledMaster(id roles.NodeID) {
+	successors := slices.DeleteFunc(p.slot(id).successors(), func(id roles.NodeID) bool { return !p.isStable(id) })
+	isAllowed := p.State.Policy.DynamicRoles && len(RequestBlockers(p.Input, id, roles.RequestReplace)) == 0
+	if len(successors) == 0 || !isAllowed {
+		return // planControlPlane reports that it is not Ready
+	}
+	p.decide(roles.OpenReplacement{Replacement: roles.Replacement{
+		Old: id, EtcdMember: p.Health[id].EtcdMember, Successor: successors[0], Step: roles.StepRemove,
+		Reason: "it did not join etcd",
+	}})
+}
+
+// superviseSuccessor ends a replacement when its successor has joined, or has had its time. No node restarts until then.
 func (p *planner) superviseSuccessor(r roles.Replacement) {
-	// Nobody may be watching a planned change, so it must not leave the site a master short.
-	isOverdue := r.Planned && p.Health[r.Successor].UnreadyFor >= readyTimeout
+	isOverdue := p.IsAlive(r.Successor) && p.Health[r.Successor].UnreadyFor >= readyTimeout
 	switch {
 	case !p.State.IsMember(r.Successor) || !p.State.Roles[r.Successor].IsMaster(), isReadyVoter(p.Input, r.Successor),
-		isJoinBlocked(p.Input, r), strandedThird(p.Input) != "":
+		isOverdue, isJoinBlocked(p.Input, r), strandedThird(p.Input) != "":
 		p.decide(roles.CloseReplacement{Old: r.Old})
 	case p.DeadFor(r.Successor) > 0:
 		p.superviseMaster(r.Successor)
-	case isOverdue && len(RequestBlockers(p.Input, r.Successor, roles.RequestReplace)) == 0:
-		p.decide(roles.OpenReplacement{Replacement: roles.Replacement{
-			Old: r.Successor, EtcdMember: p.Health[r.Successor].EtcdMember, Successor: p.slot(r.Successor).successor(),
-			Step: roles.StepRemove, Reason: "it did not become a Ready master",
-		}})
 	default:
 		p.wait(r.Successor, condition.SuccessorJoining.New("old", r.Old, "node", r.Successor))
 	}

@@ -43,10 +43,11 @@ func (p *planner) planRequest(id roles.NodeID) {
 func RequestBlockers(in roles.Input, id roles.NodeID, request roles.Request) condition.List {
 	s, role, p := in.State, in.State.Roles[id], masterSlot{in, id}
 	holds := slices.Contains(slotHolders(s), id)
+	isRestarting := in.Health[id].MayBeRebooting() && s.Reassignments.Due != roles.Reassignment{ID: id, Role: roles.Worker}
 	switch {
 	case !s.IsMember(id):
 		return condition.NotMember.New().List()
-	case in.Health[id].HoldsLease && in.IsAlive(id) && holds:
+	case isRestarting && in.IsAlive(id) && holds:
 		return condition.MasterRebooting.New("master", id).List()
 	case holds && p.restartingPeer() != "":
 		return condition.MasterRebooting.New("master", p.restartingPeer()).List()

@@ -166,7 +166,8 @@ func (s *simulation) input() roles.Input {
 			h.Stopped, h.Addresses = !m.ready, m.Addresses
 		}
 		h.HoldsLease, h.Voter, h.HasVolumes, h.Corrupt = m.lease, m.voter, m.volumes, m.corrupt
-		h.Drained = id == s.drained
+		h.Drained, h.Installing = id == s.drained, s.state.Policy.Kubernetes && m.data.Epoch == 0
+		h.WitnessReachable = h.Alive && s.state.Roles[id].IsMaster() && !s.witnessDown
 		h.HoldsLease = h.HoldsLease || h.Drained
 		if m.volumes {
 			in.Bindings[s.state.KubernetesName(id)] = "a local volume"

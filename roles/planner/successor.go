@@ -29,14 +29,16 @@ func (p masterSlot) successor() roles.NodeID {
 }
 
 // successors returns the live workers that can be promoted to this master position, best first. One that prefers to be
-// a worker replaces only a master that has failed.
+// a worker replaces only a master that has failed, or takes its role back if the site is a master short.
 func (p masterSlot) successors() (ids []roles.NodeID) {
 	if len(slotHolders(p.State)) > p.State.Policy.MasterCount() {
 		return nil // the site is scaling down
 	}
 	hasFailed := p.DeadFor(p.holder) > 0 || p.Health[p.holder].UnreadyFor >= readyTimeout
+	isShort := p.State.IsMasterShort()
 	for _, m := range workersByRank(p.Input) {
-		isWilling := hasFailed || rankOf(p.State, m) > prefersWorker
+		takesRoleBack := isShort && p.State.RoleGenerations[m.ID].HasChangedRole()
+		isWilling := hasFailed || takesRoleBack || rankOf(p.State, m) > prefersWorker
 		if m.ID != p.holder && isWilling && canPromote(p.Input, m) {
 			ids = append(ids, m.ID)
 		}
@@ -74,12 +76,13 @@ func canPromote(in roles.Input, m roles.Member) bool {
 	_, addressed := s.Addresses[m.ID]
 	_, requested := s.Requests[m.ID]
 	_, _, addressConflict := s.FindAddressConflict(h.Addresses)
+	isRestarting := h.HoldsLease && !h.Drained && s.Reassignments.Due != roles.Promotion(m.ID)
 	switch {
 	case m.Removed, s.Roles[m.ID] != roles.Worker, requested:
 		return false
 	case !addressed, s.Names[m.ID] == "", addressConflict:
 		return false
-	case !in.IsAlive(m.ID), h.Conflict, h.HoldsLease, h.ShutDown, h.NoFacts:
+	case !in.IsAlive(m.ID), h.Conflict, isRestarting, h.ShutDown, h.NoFacts:
 		return false
 	}
 	return isEligible(in, m)

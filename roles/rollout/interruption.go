@@ -123,7 +123,9 @@ func (s *Input) requestDeferral(m *Machine) condition.Condition {
 	followsSite := s.requestsSiteConfiguration(m) || m.Request.Kind == KindReassignment
 	isUrgent := m.Request.Now || (s.State.Urgent && followsSite)
 	isRepair := kind != InterruptionReboot && m.Configuration.NeedsRepair
-	return s.deferral(isUrgent, isRepair || s.requestOf(m).isRollback())
+	// A promotion restores fault tolerance, or completes a change that has waited already.
+	isPromotion := m.Request.Kind == KindReassignment && m.ID == s.Promotion
+	return s.deferral(isUrgent, isRepair || isPromotion || s.requestOf(m).isRollback())
 }
 
 // pause returns the site's hold, and reports whether it stops the rollout.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/api/condition/conditiontest"
+	"github.com/muster-edge/muster/k3s/skew"
 )
 
 // testSite returns a healthy site with three masters and two workers. m1 is the coordinator.
@@ -308,4 +309,26 @@ func TestGate_HoldsUpOnlyTheGrantOfAPlannedReboot(t *testing.T) {
 
 func grantUpgrade(id string, image Image) GrantLease {
 	return GrantLease{ID: id, Subject: Subject{KindUpgrade, image.Digest}, Image: image}
+}
+
+func TestPromotion_DoesNotWaitForWindow(t *testing.T) {
+	s := testSite(withMachine("w1", func(m *Machine) { m.Request.Kind = KindReassignment }))
+	s.Now = time.Date(2027, 1, 4, 12, 0, 0, 0, time.UTC)
+	s.Window = Window{Start: 2 * time.Hour, Length: 2 * time.Hour}
+	require.Equal(t, condition.WaitingForWindow, RequestWaitReason(s, "w1").Code)
+	s.Promotion = "w1"
+	require.Contains(t, Apply(s.State, Next(s)...).Leases, "w1")
+}
+
+// The masters have reached K3s v1.37, and the workers still run v1.36. Then w1 succeeds a lost master.
+func TestSuccessor_WithOlderK3sCatchesUpWithoutLease(t *testing.T) {
+	target := Image{Digest: "v2", Version: "v2", K3s: skew.Parse("v1.37.0+k3s1")}
+	s := testSite(replaced, withMachine("m3", dead))
+	s.State = Apply(s.State, Start{Target: target}, MarkStaged{})
+	s.machine("m1").Running, s.machine("m2").Running = target, target
+	w1 := s.machine("w1")
+	w1.Running.K3s, w1.Master, w1.HealthyFor = skew.Parse("v1.36.6+k3s1"), true, 0
+	require.NotEqual(t, CatchingUp, MachineProgress(s, "w1").Step, "a member of etcd may be one version behind")
+	w1.Joining = true
+	require.Equal(t, CatchingUp, MachineProgress(s, "w1").Step)
 }

@@ -29,6 +29,8 @@ type Input struct {
 	PolicyPending bool
 	// Reassigning holds the IDs of the nodes that are about to get another name or role, or are getting it.
 	Reassigning []string
+	// Promotion is the ID of the one that is due to become a master, or empty.
+	Promotion string
 	// IsForming means that Kubernetes has yet to be initialised.
 	IsForming bool
 	Strategy  Strategy
@@ -90,8 +92,8 @@ type Machine struct {
 	Serving bool
 	// AwaitsRedundancy means that the site would lose quorum without this master now, but not when all is healthy.
 	AwaitsRedundancy bool
-	// Joining means that it is replacing a lost master, which completes once it is healthy. Leaving means that it is
-	// being removed from the site, so the planner does not wait for it.
+	// Joining means that it is a new master, which has yet to join etcd or to complete a replacement. Leaving means that
+	// it is being removed from the site, so the planner does not wait for it.
 	Joining, Leaving bool
 
 	// Running is the booted image, and Previous the known-good image in the other slot. On a package installation the

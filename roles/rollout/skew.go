@@ -108,9 +108,9 @@ func k3sDowngrade(from, to skew.Version) condition.Condition {
 	return condition.TargetDowngradesK3s.New("current", from.Minor, "minor", to.Minor)
 }
 
-// violatesSkew reports whether a long-offline machine must not start K3s, because its version is incompatible with the
-// masters'. The machine first upgrades to their image. It needs no lease or maintenance window for that, because it
-// runs no workloads yet.
+// violatesSkew reports whether a long-offline machine or a new master must not start K3s, because its version is
+// incompatible with the masters'. The machine first upgrades to their image. It needs no lease or maintenance window for
+// that, because it runs no workloads yet.
 func (s *Input) violatesSkew(m *Machine) bool {
 	if m.HealthyFor > 0 || m.Running.K3s.IsZero() {
 		return false
@@ -120,6 +120,8 @@ func (s *Input) violatesSkew(m *Machine) bool {
 	switch {
 	case oldest == nil, oldest.Running.Digest == "": // a package installation has no image to offer
 		return false
+	case m.Joining && minor < oldest.Running.K3s.Minor:
+		return true // etcd refuses a member whose version is below the cluster's (isCompatibleWithCluster)
 	case m.Master:
 		return minor < newest.Running.K3s.Minor-maxAPIServerSkew || minor > oldest.Running.K3s.Minor+maxAPIServerSkew
 	}

@@ -133,9 +133,6 @@ func (m *Monitor) input(ctx context.Context, s *site.Snapshot) health.Input {
 		Now: now, Self: s.Self, Names: m.Names(), Nodes: membersOf(s, now), IsChanging: isChanging(s),
 		Decided: health.Results{api.CheckRedundancy: decideRedundancy(s)},
 	}
-	if id := s.State.Replacement.PlannedSuccessor(); id != "" {
-		in.Restarting = append(in.Restarting, id)
-	}
 	for id := range s.RolloutState.Leases {
 		in.Restarting = append(in.Restarting, roles.NodeID(id))
 	}

@@ -20,7 +20,6 @@ const (
 	actionNone          actionKind = ""                 // do nothing
 	actionStop          actionKind = "stop"             // stop K3s and keep its data
 	actionBackUpAndStop actionKind = "back up and stop" // take a snapshot, then stop K3s
-	actionDrainAndStop  actionKind = "drain and stop"   // drain the node, then stop K3s
 	actionWipe          actionKind = "wipe"             // stop K3s and delete its cluster state
 	actionResetEtcd     actionKind = "reset"            // reset etcd to this node alone
 	actionRestore       actionKind = "restore"          // restore the datastore from a snapshot
@@ -43,6 +42,8 @@ type action struct {
 	// rejoins is set if the node will rejoin the same cluster after the wipe. Its local volumes are then kept, because
 	// pods expect them on this node.
 	rejoins bool
+	// drains is set if the action takes a working node out of the cluster, so that its pods must move first.
+	drains bool
 	// confirmKey names a ledger record that a quorum must confirm as unchanged before the action runs. A frozen or
 	// partitioned node could otherwise act on stale state.
 	confirmKey string
@@ -145,7 +146,15 @@ func (s dataState) wipeIfSuperseded() action {
 		after.Epoch = s.state.Epoch.N
 	}
 	returns := s.state.Epoch != nil && s.state.Epoch.N == s.marker.Epoch && !s.removed
-	return action{kind: actionWipe, reason: reason, marker: after, rejoins: returns}
+	// A server has drained before it was stopped, or has been removed from etcd and must not run any longer.
+	drains := returns && !s.marker.Server && s.isWorking()
+	return action{kind: actionWipe, reason: reason, marker: after, rejoins: returns, drains: drains}
+}
+
+// isWorking reports whether the node may be running pods. It need not be Ready, which it cannot tell while the API server
+// is away.
+func (s dataState) isWorking() bool {
+	return s.k3s.Running && (s.k3s.NodeReady || s.marker.Address.IsValid())
 }
 
 // stopIfForbidden stops K3s, if necessary, on a node that may not start it.
@@ -158,10 +167,9 @@ func (s dataState) stopIfForbidden(role roles.Role, reason condition.Condition) 
 		// now, in case that master's disk fails soon afterwards.
 		act.kind = actionBackUpAndStop
 	case !r.Stops(s.self), s.stopped && !s.k3s.Running:
-	case r.Request != "":
-		act.kind = actionDrainAndStop
 	default: // a running member that is removed from etcd would rejoin automatically
 		act.kind = actionStop
+		act.drains = s.isWorking() && r.Step == roles.StepRemove && !r.Started
 	}
 	return act
 }

@@ -91,6 +91,10 @@ func TestNextAction_MatchesGoldenTranscripts(t *testing.T) {
 
 		{"the master is removed on request", all(running, lost(roles.Replacement{Old: self, Request: roles.RequestReplace, Step: roles.StepRemove}))},
 		{"the master returns while it is being replaced", all(running, lost(roles.Replacement{Old: self, Step: roles.StepRemove}))},
+		{"the master returns after its removal from etcd has begun", all(running, lost(roles.Replacement{Old: self, Step: roles.StepRemove, Started: true}))},
+		{"a working worker succeeds a lost master", all(running, func(c *dataState) {
+			c.marker.Server, c.state.RoleGenerations = false, map[roles.NodeID]roles.RoleGeneration{self: {N: 1}}
+		})},
 		{"the node was removed", all(running, func(c *dataState) { c.removed = true; c.state.Members[1].Removed = true })},
 		{"the node was revoked", all(running, func(c *dataState) { c.revoked = true })},
 
@@ -139,6 +143,9 @@ func (c dataState) transcript(t *testing.T) string {
 			fmt.Fprintf(&lines, "confirms %q with a quorum\n", f.confirmKey)
 		}
 		line := strings.Trim(string(f.kind)+": "+f.reason, ": ")
+		if f.drains {
+			line = "drain and " + line
+		}
 		switch f.kind {
 		case actionNone:
 			line = strings.TrimSuffix("waits: "+cmp.Or(f.waiting.Template, string(f.waiting.Code)), ": ")
@@ -154,7 +161,7 @@ func (c dataState) transcript(t *testing.T) string {
 			return lines.String()
 		}
 		c.marker, c.k3s.Running = f.marker, false
-		c.stopped = f.kind == actionStop || f.kind == actionDrainAndStop
+		c.stopped = f.kind == actionStop
 		if f.kind == actionWipe {
 			c.hasDatastore = false
 		}

@@ -25,6 +25,7 @@ import (
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // checkInterval is the time between two checks of K3s and its datastore.
@@ -55,7 +56,7 @@ type Controller struct {
 	startedAt time.Time        // when this agent last started K3s
 	renewedAt time.Time        // when K3s was last restarted for its certificates
 	stopped   bool             // K3s was stopped because this node is giving up its role
-	drain     admin.DrainState // of the drain before that stop, or before a wipe
+	drain     admin.DrainState // see drainWithoutLease
 	address   nodeAddress
 
 	roleGeneration atomic.Int64            // the newest for which this node has wiped its old data
@@ -229,36 +230,28 @@ func (c *Controller) run(ctx context.Context, s *site.Snapshot, attempted *bool)
 				return append(current.Conditions(), current.RestartReason), err
 			}
 			return current.Conditions(), err
-		case actionWipe:
-			if wait := c.drainBeforeWipe(ctx, s, state); !wait.IsZero() {
-				return wait.List(), nil
-			}
-		case actionDrainAndStop:
-			if wait := c.Pods.Drain(ctx, s, &c.drain); !wait.IsZero() {
+		}
+		if next.drains {
+			if wait := c.drainWithoutLease(ctx, s); !wait.IsZero() {
 				return append(next.waiting.List(), wait), nil
 			}
 		}
 		if err := c.Data.apply(ctx, s, next, spec); err != nil {
 			return next.waiting.List(), err
 		}
-		if next.kind == actionStop || next.kind == actionDrainAndStop || next.kind == actionBackUpAndStop {
+		if next.kind == actionStop || next.kind == actionBackUpAndStop {
 			c.stopped = true
 			return next.waiting.List(), nil
 		}
 	}
 }
 
-// drainBeforeWipe drains a working worker that gets another role or name without a lease of its own, and returns what
-// it waits for. The site may be a master short meanwhile, so budgets hold it up only until the drain's timeout.
-func (c *Controller) drainBeforeWipe(ctx context.Context, s *site.Snapshot, state dataState) condition.Condition {
-	r := s.State.Replacement
-	isSuccessor := r.PlannedSuccessor() == s.Self
-	isRenamed := s.State.RoleGenerations[s.Self].FormerName != ""
-	switch {
-	case state.marker.Server, !state.k3s.NodeReady, s.IsRestarting(s.Self), !isSuccessor && !isRenamed:
+// drainWithoutLease drains a node that leaves the cluster, unless it has drained under the lease of a planned change, and
+// returns what it waits for. A failure or a user's request is then the cause, so nothing outlasts the drain's timeout.
+func (c *Controller) drainWithoutLease(ctx context.Context, s *site.Snapshot) condition.Condition {
+	isOverdue := !c.drain.Start.IsZero() && time.Since(c.drain.Start) >= s.Settings.DrainTimeout.Limit()
+	if isOverdue || s.OwnLease(rollout.KindReassignment).Started {
 		return condition.Condition{}
-	case isSuccessor && s.IsOnline(r.Old) && s.IsRestarting(r.Old):
-		return condition.TypeRoleChanging.Pending("The node becomes a master once {@old} can run pods again.", "old", r.Old)
 	}
 	return c.Pods.Drain(ctx, s, &c.drain)
 }

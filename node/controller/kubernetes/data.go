@@ -34,7 +34,7 @@ func (d *DataManager) markerPath() string { return filepath.Join(d.StateDir, Dat
 func (d *DataManager) apply(ctx context.Context, s *site.Snapshot, act action, spec k3s.Spec) error {
 	event := ""
 	switch act.kind {
-	case actionStop, actionDrainAndStop:
+	case actionStop:
 		d.Log.Warn("stopping K3s", "reason", act.reason)
 		return d.Distro.Stop(ctx)
 	case actionBackUpAndStop:

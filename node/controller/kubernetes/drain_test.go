@@ -149,3 +149,18 @@ func TestNodeDrainer_IgnoresBudgetsInSiteOfOneNode(t *testing.T) {
 	require.Zero(t, pods.Drain(t.Context(), controllertest.NewSingleNodeSite(t).Snapshot(), &state))
 	require.Empty(t, state.Protected)
 }
+
+func TestDrainWithoutLease_EndsAtTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := *controllertest.NewSingleNodeSite(t).Snapshot()
+		s.State.Members = append(slices.Clone(s.State.Members), roles.Member{ID: "offline"})
+		s.Settings.DrainTimeout = rollout.DrainTimeoutOff
+		pods := fakePods{protected: time.Minute, leaving: time.Hour, start: time.Now()}
+		c := &Controller{Pods: &NodeDrainer{Cluster: pods, K3s: &fakeK3s{state: k3s.State{Running: true}}}}
+		c.drain.CanEvict = true
+		for !c.drainWithoutLease(t.Context(), &s).IsZero() {
+			time.Sleep(time.Second)
+		}
+		require.Equal(t, s.Settings.DrainTimeout.Limit(), time.Since(pods.start))
+	})
+}

@@ -88,7 +88,7 @@ func (r *Restore) Reconcile(ctx context.Context, s *site.Snapshot) (result contr
 func (r *Restore) deleteStaleNodes(ctx context.Context, s *site.Snapshot) error {
 	var members, stale []string
 	for id, name := range s.State.Names {
-		if g := s.State.RoleGenerations[id]; s.State.Roles[id] == roles.Worker && g.N > g.Renames {
+		if s.State.Roles[id] == roles.Worker && s.State.RoleGenerations[id].HasChangedRole() {
 			stale = append(stale, name)
 		} else {
 			members = append(members, name)
