@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/k3s/upstream"
 	"github.com/muster-edge/muster/lab"
 )
 
@@ -98,15 +99,29 @@ func TestLongNodeTable_DescribesSixMachines(t *testing.T) {
 	s.eventually(shortTimeout, "nothing is left to do", func() error { return s.checkNoConditions(s.names()...) })
 }
 
-func TestReleaseNodeTable_DropsNoRequests(t *testing.T) {
-	const nodePort = 30080
-	config := haConfig(t, 4)
+// recorderManifest is a DaemonSet, which no drain moves. Its pods record their starts and SIGTERMs in recorderLog.
+const (
+	recorderLog      = "/var/log/recorder.log"
+	recorderManifest = `{apiVersion: apps/v1, kind: DaemonSet, metadata: {name: recorder}, spec: {
+  selector: {matchLabels: {app: recorder}}, template: {metadata: {labels: {app: recorder}}, spec: {
+    volumes: [{name: log, hostPath: {path: /var/log}}], tolerations: [{operator: Exists}],
+    containers: [{name: c, image: "muster.test/pod:1", args: [record, ` + recorderLog + `],
+      securityContext: {runAsUser: 0}, volumeMounts: [{name: log, mountPath: /var/log}]}]}}}}`
+)
+
+// A site grows from one master to three, goes to two and back, moves a role and renames a master.
+func TestReleaseRoleChanges_DropNoRequests(t *testing.T) {
+	const (
+		nodePort = 30080
+		volume   = "/var/lib/rancher/k3s/storage/pvc-1_default_data"
+		snapshot = upstream.EtcdSnapshotsDir + "/on-demand"
+	)
+	config := newConfig(t)
+	config.MinimumNodes = 4
 	config.KubeVIP = map[string]any{"eip": labVIP}
-	s := startSite(t, 4, config, withRealPods)
+	s := startSite(t, 4, config, withRealPods, withK3sServers(3))
 	s.waitReady(readyTimeout)
-	rows, worker, old := s.rows(), s.byRole()["worker"][0], s.coordinator()
-	renamed, via := s.others(worker, old)[0], s.others(worker, old)[1]
-	table := nodeTable{}
+	rows, via, table := s.rows(), s.masters()[0], nodeTable{}
 	apply := func() string {
 		config.Extra = map[string]any{"nodes": table}
 		start := time.Now()
@@ -115,22 +130,48 @@ func TestReleaseNodeTable_DropsNoRequests(t *testing.T) {
 		t.Logf("%s\nfrom %s to %s", out, start.Format(time.TimeOnly), time.Now().Format(time.TimeOnly))
 		return out
 	}
+	resize := func(masters int, witness string) {
+		t.Logf("the site gets %d masters", masters)
+		config.Masters, config.Witness = masters-1, witness
+		apply()
+		require.Len(t, s.masters(), masters, "the change is done")
+		s.waitMasters(via, masters)
+	}
+	// The replicas start on the nodes that will change.
+	s.run(via, "k3s", "kubectl", "cordon", rows[via].Hostname)
+	require.NoError(t, s.apply(serverManifest("web", 2, nodePort)))
+	s.waitReplicas("default", "app=web", 2)
+	s.run(via, "k3s", "kubectl", "uncordon", rows[via].Hostname)
+	require.NoError(t, s.apply(recorderManifest))
+	s.waitReplicas("default", "app=recorder", 4)
+	for _, name := range s.names() {
+		s.run(name, "mkdir", "-p", volume)
+	}
+
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	probe := s.probeFromLAN(ctx, labVIP, nodePort, "/")
+	s.eventually(shortTimeout, "the Service responds", func() error { return probe.checkStreak(20) })
+	start := time.Now()
+
+	resize(3, "")
+	firstMasters := s.masters()
+	for _, name := range firstMasters {
+		s.run(name, "install", "-D", "/dev/null", snapshot)
+	}
+	resize(2, s.startOtherWitness().spec)
+	resize(3, "")
+
+	worker, old := s.byRole()["worker"][0], s.coordinator()
+	renamed := s.others(worker, old)[0]
+	via = s.others(worker, old)[1]
 	waitMetadata := func(want string) {
 		s.waitOutput(shortTimeout, want, via, "k3s", "kubectl", "get", "node", rows[worker].Hostname, "-o",
 			"jsonpath=<{.metadata.labels.gpu} {.spec.taints[*].key}>")
 	}
-	// The replicas start on the nodes that will change.
-	s.run(via, "k3s", "kubectl", "cordon", rows[via].Hostname)
-	require.NoError(t, s.apply(serverManifest("web", 3, nodePort)))
-	s.waitReplicas("default", "app=web", 3)
-	s.run(via, "k3s", "kubectl", "uncordon", rows[via].Hostname)
 	require.NoError(t, s.apply(`{apiVersion: v1, kind: PersistentVolume, metadata: {name: data}, spec: {
   capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], local: {path: /data}, nodeAffinity: {required: {nodeSelectorTerms: [
   {matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [`+rows[renamed].Hostname+`]}]}]}}}}`))
-	const volume = "/var/lib/rancher/k3s/storage/pvc-1_default_data"
-	for _, name := range []string{old, worker} {
-		s.run(name, "mkdir", "-p", volume)
-	}
 
 	t.Log("a worker gets a label and a taint, and a volume prevents a rename")
 	pid := s.k3sPID(worker)
@@ -144,19 +185,10 @@ func TestReleaseNodeTable_DropsNoRequests(t *testing.T) {
 	waitMetadata("< >")
 	require.Equal(t, pid, s.k3sPID(worker), "K3s kept running")
 
-	ctx, stop := context.WithCancel(t.Context())
-	defer stop()
-	probe := s.probeFromLAN(ctx, labVIP, nodePort, "/")
-	s.eventually(shortTimeout, "the Service responds", func() error { return probe.checkStreak(20) })
-	start := time.Now()
-
 	t.Log("the coordinator's role moves to the worker")
 	table[rows[old].Hostname] = map[string]any{"role": "worker"}
 	apply()
 	require.ElementsMatch(t, s.others(old), s.masters())
-	for _, name := range []string{old, worker} {
-		s.run(name, "test", "-d", volume)
-	}
 
 	t.Log("a master is renamed")
 	s.run(via, "k3s", "kubectl", "delete", "persistentvolume", "data")
@@ -170,6 +202,14 @@ func TestReleaseNodeTable_DropsNoRequests(t *testing.T) {
 	t.Logf("%d requests in %s", requests, time.Since(start).Round(time.Second))
 	for _, f := range failures {
 		assert.True(t, f.Start.Before(start), "a request failed at %s: %v", f.Start.Format("15:04:05.000"), f.Err)
+	}
+	s.waitReplicas("default", "app=recorder", 4)
+	for _, name := range s.names() {
+		s.run(name, "test", "-d", volume)
+		assert.Regexp(t, `^(start\nstop\n)*start\n$`, s.run(name, "cat", recorderLog), "a pod on %s got no SIGTERM", name)
+	}
+	for _, name := range firstMasters {
+		s.run(name, "test", "-f", snapshot)
 	}
 
 	t.Log("that master is reinstalled")

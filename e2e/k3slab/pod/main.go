@@ -22,6 +22,7 @@ const usage = `usage: pod pause
        pod serve          answers on port 8080 with the name of its node (NODE_NAME)
                           /?bytes=N         with N zeros
                           /reach?name=NAME  with the answers of all servers that NAME resolves to
+       pod record FILE    appends "start" to FILE, and "stop" once it gets SIGTERM
        pod get URL        prints an answer, or how long a large one took
        pod resolve NAME FILE   resolves NAME ten times a second; appends "start", then the time of each answer, to FILE`
 
@@ -38,6 +39,8 @@ func run(args []string) error {
 		return pause()
 	case len(args) == 1 && args[0] == "serve":
 		return serve()
+	case len(args) == 2 && args[0] == "record":
+		return record(args[1])
 	case len(args) == 2 && args[0] == "get":
 		return get(args[1])
 	case len(args) == 3 && args[0] == "resolve":
@@ -58,6 +61,20 @@ func pause() error {
 			pid, _ = syscall.Wait4(-1, nil, syscall.WNOHANG, nil) // no child is no error
 		}
 	}
+	return nil
+}
+
+func record(path string) error {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer stop()
+	log, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	fmt.Fprintln(log, "start")
+	<-ctx.Done()
+	fmt.Fprintln(log, "stop")
 	return nil
 }
 
