@@ -10,10 +10,19 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// MayStop reports whether the ledger and etcd keep their quorum if a node stops now. Restarts, shutdowns and the reported
-// fault tolerance all follow from it. Only a master's status lists the voters.
+// MayStop reports whether the ledger and etcd keep their quorum if a node stops now. Restarts and shutdowns depend on it,
+// and [Snapshot.FaultTolerance] counts the same votes. Only a master's status lists the voters.
 func (s *Snapshot) MayStop(id roles.NodeID, status ledger.Status) bool {
-	return !s.State.Roles[id].IsMaster() || s.spareVotes(id, status) >= 0
+	if !s.State.Roles[id].IsMaster() {
+		return true
+	}
+	spare := s.spareVotes(id, status)
+	for _, other := range s.State.Masters() {
+		if other != id && s.IsRestarting(other) && s.masterState(other, status) == masterVoting {
+			spare-- // it may be down already, before gossip notices
+		}
+	}
+	return spare >= 0
 }
 
 // spareVotes returns by how many votes the site exceeds quorum without one of its masters. A vote counts only with
@@ -78,8 +87,7 @@ func (s *Snapshot) ExpectsRedundancy() bool {
 	return len(s.State.Masters()) > 2 || hasWitness || isRegainingMaster
 }
 
-// FaultTolerance returns which failures of masters the site survives now. Failures is 0 unless each master
-// [Snapshot.MayStop].
+// FaultTolerance returns which failures of masters the site survives now.
 func (s *Snapshot) FaultTolerance(status ledger.Status) api.FaultTolerance {
 	masters := s.State.Masters()
 	t := api.FaultTolerance{Failures: len(masters), Masters: len(masters)}

@@ -86,6 +86,16 @@ func TestMayStop_DecidesShutdownsAndRestarts(t *testing.T) {
 	}
 }
 
+func TestMayStop_CountsRestartingMasterAsDown(t *testing.T) {
+	for masters, want := range map[int]bool{3: false, 5: true} {
+		s := siteOfMasters(masters, masters, nil)
+		s.RolloutState.Leases = map[string]rollout.Lease{"b": {Started: true}}
+		s.nodes.byID["b"].health.HoldsLease = true
+		require.Equal(t, want, s.MayStop("a", ledger.Status{}))
+		require.True(t, s.MayStop("b", ledger.Status{}))
+	}
+}
+
 func TestFaultTolerance_ReportsSurvivableFailures(t *testing.T) {
 	for name, c := range map[string]struct {
 		masters int

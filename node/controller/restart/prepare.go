@@ -19,6 +19,8 @@ const (
 	leadershipTransferTimeout = 10 * time.Second
 	// vipHandoverTimeout bounds the wait until another master holds the virtual IP.
 	vipHandoverTimeout = 15 * time.Second
+	// handoverRetryInterval is the pause between two attempts of a shutdown's handover.
+	handoverRetryInterval = 250 * time.Millisecond
 )
 
 // preparation is the progress of the preparation under one lease. It is not persisted: a new agent prepares again.
@@ -63,15 +65,18 @@ func (c *Controller) prepareReboot(ctx context.Context, s *site.Snapshot) condit
 	return condition.Condition{}
 }
 
-// HandOver moves the virtual IP and the leadership of the ledger and of etcd to other masters, for a shutdown. Unlike a
-// reboot, that cannot wait, so it makes one attempt. It is safe for concurrent use.
+// HandOver moves the virtual IP and the leadership of the ledger and of etcd to other masters, for a shutdown. That cannot
+// be postponed like a reboot, so HandOver gives up after vipHandoverTimeout. It is safe for concurrent use.
 func (c *Controller) HandOver(ctx context.Context, s *site.Snapshot) error {
-	waiting, cancel := context.WithTimeout(ctx, vipHandoverTimeout)
+	ctx, cancel := context.WithTimeout(ctx, vipHandoverTimeout)
 	defer cancel()
-	for c.VIP.IsHandingOver(s) && waiting.Err() == nil {
-		_ = process.Sleep(waiting, 100*time.Millisecond)
+	for {
+		err := c.moveLeadership(ctx, s)
+		isDone := err == nil && !c.VIP.IsHandingOver(s)
+		if isDone || process.Sleep(ctx, handoverRetryInterval) != nil {
+			return err
+		}
 	}
-	return c.moveLeadership(ctx, s)
 }
 
 // moveLeadership transfers the leadership of the ledger, and then of etcd, if this node has it.

@@ -1,14 +1,18 @@
 package restart_test
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller/restart"
+	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -83,9 +87,35 @@ func TestHandOver_MovesLeadershipEvenIfVirtualIPStays(t *testing.T) {
 			f.rig.HoldsVIP = holdsVIP
 			s, start := f.rig.Snapshot(), time.Now()
 			s.State.Policy.HA = true
+			s.State.Roles[s.Self] = roles.MasterHA
 			require.NoError(t, f.rig.HandOver(t.Context(), s))
 			require.Equal(t, holdsVIP, time.Since(start) > 0, "it waits for the address")
-			require.Equal(t, 1, f.rig.EtcdMoves)
+			require.Positive(t, f.rig.EtcdMoves)
+		})
+	}
+}
+
+// reluctantLeader is a coordinator whose first transfers fail.
+type reluctantLeader struct {
+	restart.Raft
+	failures int
+}
+
+func (*reluctantLeader) Voters() []peer.ID { return []peer.ID{"a", "b"} }
+
+func (l *reluctantLeader) TransferLeadership(context.Context, peer.ID) error {
+	if l.failures--; l.failures >= 0 {
+		return errors.New("the next coordinator has not caught up")
+	}
+	return nil
+}
+
+func TestHandOver_RetriesTransferForLimitedTime(t *testing.T) {
+	for failures, succeeds := range map[int]bool{2: true, 1 << 30: false} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFixture(t)
+			f.rig.Raft = &reluctantLeader{f.rig.Raft, failures}
+			require.Equal(t, succeeds, f.rig.HandOver(t.Context(), f.rig.Snapshot()) == nil)
 		})
 	}
 }

@@ -61,8 +61,8 @@ func isShrinkingToPair(s *site.Snapshot) bool {
 	return s.IsMaster() && s.State.Policy.MasterCount() == 2 && len(s.State.Masters()) > 2
 }
 
-// tryWitness enrols this master with the policy's witness, at most once per witnessPollInterval if that succeeds.
-// The site keeps its third master until then, because the pair could not get a tiebreaker.
+// tryWitness enrols this master with the policy's witness, which shows that a pair of masters could get a tiebreaker. After
+// a success it waits for witnessPollInterval.
 func (c *Controller) tryWitness(ctx context.Context, s *site.Snapshot) error {
 	line := s.State.Policy.Witness
 	if c.witnessFacts(witnessPollInterval).IsFrom(line) {
