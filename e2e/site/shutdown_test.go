@@ -14,6 +14,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/lab"
+	"github.com/muster-edge/muster/roles/vip"
 )
 
 func (s *testSite) waitPoweredOff(names ...string) {
@@ -64,10 +65,12 @@ func TestLongShutdown_SuspendsReplacementUntilNextBoot(t *testing.T) {
 	s.run(other, "muster", "node", "replace", hostname, "--yes")
 	s.waitRows(replaceTimeout, "the command overrides the shutdown", isMaster, master)
 
-	// The others remember the shutdown of a master that is powered on late, although they have restarted.
+	// The others remember a master's own shutdown, although they have restarted.
 	require.NoError(t, s.Start(t.Context(), spare))
 	waitRedundant()
-	s.run(other, "muster", "site", "shutdown", "--yes")
+	s.run(master, "muster", "node", "shutdown")
+	s.waitPoweredOff(master)
+	s.requireExit(api.ExitFailed, other, "muster", "site", "shutdown", "--yes") // it names the master as unreachable
 	s.waitPoweredOff()
 	require.NoError(t, s.Start(t.Context(), s.others(master)...))
 	s.waitReady(formTimeout, s.others(master)...)
@@ -75,12 +78,71 @@ func TestLongShutdown_SuspendsReplacementUntilNextBoot(t *testing.T) {
 	hold(t, 3*config.ReplaceAfter)
 	require.False(t, isMaster(s.rows()[spare]))
 
+	// A master that does not return from the site's shutdown is replaced.
+	require.NoError(t, s.Start(t.Context(), master))
+	waitRedundant()
+	s.run(other, "muster", "site", "shutdown", "--yes")
+	s.waitPoweredOff()
+	require.NoError(t, s.Start(t.Context(), s.others(master)...))
+	s.waitRows(replaceTimeout, "the spare replaces the master", isMaster, spare)
+
 	// One master and one worker are left, without quorum.
 	require.NoError(t, s.Start(t.Context(), master))
 	waitRedundant()
-	require.NoError(t, s.Kill(t.Context(), s.others(other, spare)...))
+	require.NoError(t, s.Kill(t.Context(), s.others(other, master)...))
 	t.Log(s.requireExit(api.ExitFailed, other, "muster", "site", "shutdown", "--yes", "--timeout", "10s"))
-	s.waitPoweredOff(other, spare)
+	s.waitPoweredOff(other, master)
+}
+
+// Planned stops of two masters are no worse than a power cut.
+func TestLongShutdown_LeavesOneOfTwoMastersWithQuorum(t *testing.T) {
+	t.Parallel()
+	s := startLedgerPair(t, 2, 0)
+
+	// The coordinator powers off seconds after the other master, has something to commit meanwhile, and does not return.
+	slow := s.coordinator()
+	fast := s.others(slow)[0]
+	s.run(slow, "sed", "-i", "s/shut_down TERM 1 /shut_down TERM 15 /", "/usr/local/sbin/systemctl")
+	s.run(fast, "muster", "site", "shutdown", "--yes")
+	s.waitPoweredOff(fast)
+	require.Error(t, s.tryCommit(slow, "late"), "it has excluded the other master")
+	s.waitPoweredOff(slow)
+	require.NoError(t, s.Start(t.Context(), fast))
+	s.waitCommit(fast, "alone")
+	s.waitVIPHolder(fast, fast)
+	require.NoError(t, s.Start(t.Context(), slow))
+	s.waitTiebreaker(fast, slow)
+
+	// Without the witness, a shutdown asks first and a reboot waits.
+	s.witness.stop()
+	for _, name := range s.names() {
+		s.waitFaultTolerance(name, noneMayFail)
+	}
+	s.waitFailedChecks(fast, api.CheckRedundancy)
+	require.Contains(t, s.requireExit(api.ExitUsage, fast, "muster", "node", "shutdown"), "quorum")
+	agent := s.rows()[fast].AgentPID
+	s.run(fast, "muster", "node", "reboot")
+	s.waitCondition(shortTimeout, fast, condition.RestartAwaitsRedundancy)
+	s.witness.start()
+	hasRebooted := func(row lab.NodeStatus) bool { return row.AgentPID != 0 && row.AgentPID != agent }
+	s.waitRows(readyTimeout, "the reboot goes ahead", hasRebooted, fast)
+	s.eventually(shortTimeout, "the reboot is complete", func() error { return s.checkNoConditions(s.names()...) })
+	s.waitTiebreaker(fast, slow)
+
+	// The holder of the address hands it over before its applications stop.
+	hold(t, 3*vip.LeaseDuration) // a master that has just started cannot take it
+	holder := s.addressHolder(labVIP, s.names())
+	other := s.others(holder)[0]
+	s.run(holder, "sed", "-i", `/^"poweroff "/s/shut_down.*;;/;;/`, "/usr/local/sbin/systemctl") // so that it can be inspected
+	s.run(holder, "muster", "node", "shutdown")
+	require.NotContains(t, s.run(holder, "ip", "address"), labVIP)
+	s.waitVIPHolder(other, other)
+	require.Equal(t, other, s.coordinator())
+
+	// The site's shutdown does not wait for the witness.
+	s.witness.stop()
+	s.run(other, "muster", "site", "shutdown", "--yes")
+	s.waitPoweredOff(other)
 }
 
 // The site has two masters and a witness.
