@@ -289,16 +289,25 @@ func (w *Watcher) decode() *decodedView {
 
 // buildSnapshot combines the ledger, gossip and facts.
 func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.Time) *Snapshot {
+	var members []membership.Member
+	if inputs.gossip != nil {
+		members = inputs.gossip.Members()
+	}
+	return w.deriveSnapshot(d, inputs, members, w.cache.Get, now)
+}
+
+// deriveSnapshot is the part of buildSnapshot that depends only on its arguments and on earlier snapshots.
+func (w *Watcher) deriveSnapshot(
+	d *decodedView, inputs snapshotInputs, members []membership.Member, factsOf func(peer.ID) (Facts, bool), now time.Time,
+) *Snapshot {
 	s := &Snapshot{
 		Self: NodeID(w.self), View: d.view, State: d.state, Others: d.others, Voters: inputs.voters, LeaderSince: inputs.leaderSince,
 		RolloutState: d.rollout, Configuration: d.config, Settings: d.settings, OnMesh: w.onMesh,
 		nodes: nodeTable{byID: make(map[roles.NodeID]*nodeState, len(d.peers))},
 	}
 	seen := map[peer.ID]membership.Member{}
-	if inputs.gossip != nil {
-		for _, m := range inputs.gossip.Members() {
-			seen[m.ID] = m
-		}
+	for _, m := range members {
+		seen[m.ID] = m
 	}
 	level := roles.FeatureLevel(s.View)
 	serving := map[string]bool{} // SharedSettings of the serving masters
@@ -312,7 +321,7 @@ func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.
 		n.health.Alive = n.health.Alive || id == w.self
 		n.health.Voter = slices.Contains(inputs.voters, id)
 		n.health.Conflict = slices.Contains(inputs.conflicts, id)
-		n.facts, n.hasFacts = w.cache.Get(id)
+		n.facts, n.hasFacts = factsOf(id)
 		n.health.HoldsLease, n.health.NoFacts = s.holdsActiveLease(node, n), !n.hasFacts
 		if n.hasFacts {
 			n.applyFacts(s.State, level)
