@@ -44,6 +44,8 @@ type Snapshot struct {
 	LeaderSince time.Time
 
 	nodes nodeTable
+	// dueSince is the start of [roles.Input.DueFor].
+	dueSince time.Time
 }
 
 // nodeState is the observed state of a member, or of an initial master that has not enrolled yet.
@@ -147,7 +149,11 @@ func (s *Snapshot) Input(now time.Time) roles.Input { return s.InputSince(s.Lead
 // InputSince returns the planners' input with an observation period that begins at start. Any node uses it to explain
 // what the site is waiting for.
 func (s *Snapshot) InputSince(start, now time.Time) roles.Input {
-	return roles.Input{State: s.State, Health: s.Health(now), ObservedFor: now.Sub(start), Self: s.Self}
+	observedFor := now.Sub(start)
+	return roles.Input{
+		State: s.State, Health: s.Health(now), ObservedFor: observedFor, Self: s.Self,
+		DueFor: min(now.Sub(s.dueSince), observedFor),
+	}
 }
 
 // Ledger is the part of *ledger.Ledger that a Watcher uses.
@@ -304,6 +310,10 @@ func (w *Watcher) deriveSnapshot(
 		Self: NodeID(w.self), View: d.view, State: d.state, Others: d.others, Voters: inputs.voters, LeaderSince: inputs.leaderSince,
 		RolloutState: d.rollout, Configuration: d.config, Settings: d.settings, OnMesh: w.onMesh,
 		nodes: nodeTable{byID: make(map[roles.NodeID]*nodeState, len(d.peers))},
+	}
+	s.dueSince = now
+	if last := w.last; last != nil && last.State.Reassignments.Due == s.State.Reassignments.Due {
+		s.dueSince = last.dueSince
 	}
 	seen := map[peer.ID]membership.Member{}
 	for _, m := range members {

@@ -28,8 +28,6 @@ type Controller struct {
 	MasterTaints []flags.Taint
 
 	announced bool
-	due       roles.Reassignment
-	dueSince  time.Time
 }
 
 // Reconcile implements [controller.Reconciler].
@@ -41,12 +39,7 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controlle
 	if c.HasTable && s.View.IndexOf(roles.KeySettings) == 0 && slices.Contains(s.State.FoundingMasters, s.Self) {
 		return controller.Result{}, nil // this node is about to commit the table, which names the founders
 	}
-	if due := s.State.Reassignments.Due; due != c.due {
-		c.due = due
-		c.dueSince = time.Now()
-	}
 	in := s.Input(time.Now())
-	in.DueFor = time.Since(c.dueSince)
 	for _, taint := range c.MasterTaints {
 		in.MasterTaints = append(in.MasterTaints, taint.String())
 	}
