@@ -60,6 +60,9 @@ func Next(in roles.Input) Plan {
 		if len(pass.Decisions) == 0 || len(decisions) > maxDecisions {
 			return Plan{Decisions: decisions, Waiting: pass.Waiting, NeedsBindings: needsBindings}
 		}
+		if pass.State.Reassignments.Due != in.State.Reassignments.Due {
+			in.DueFor = 0
+		}
 		in.State = pass.State
 	}
 }

@@ -296,6 +296,14 @@ func TestRoleMove_PromotesSuccessorUnderItsOwnLease(t *testing.T) {
 	require.Equal(t, []roles.NodeID{"a", "b", "w"}, in.State.Masters())
 }
 
+func TestPromotion_IsNotOverdueWhenItBecomesDue(t *testing.T) {
+	in := demoteForPreferredWorker(t, roles.NodeTable{"w": {Role: roles.Master}})
+	in.State.Reassignments, in.DueFor = roles.Reassignments{}, time.Hour
+	commit(in)
+	require.Equal(t, roles.Promotion("w"), in.State.Reassignments.Due)
+	require.Equal(t, roles.Worker, in.State.Roles["w"])
+}
+
 func TestRoleMove_DoesNotLeaveSiteShortOfMaster(t *testing.T) {
 	table := roles.NodeTable{"w": {Role: roles.Master}, "c": {Role: roles.Worker}}
 	t.Run("the successor gets no lease", func(t *testing.T) {
