@@ -182,7 +182,8 @@ type Input struct {
 	Self NodeID
 	// Bindings describes, by node name, a local volume or CSI driver that depends on that name. It is nil if unknown.
 	Bindings map[string]string
-	// DueFor is how long the coordinator has seen the same [Reassignments.Due].
+	// DueFor is how long the coordinator has seen the same [Reassignments.Due]. It restarts when the site becomes a
+	// master short.
 	DueFor time.Duration
 	// MasterTaints are the taints that every master has, as KEY[=VALUE]:EFFECT.
 	MasterTaints []string

@@ -311,10 +311,7 @@ func (w *Watcher) deriveSnapshot(
 		RolloutState: d.rollout, Configuration: d.config, Settings: d.settings, OnMesh: w.onMesh,
 		nodes: nodeTable{byID: make(map[roles.NodeID]*nodeState, len(d.peers))},
 	}
-	s.dueSince = now
-	if last := w.last; last != nil && last.State.Reassignments.Due == s.State.Reassignments.Due {
-		s.dueSince = last.dueSince
-	}
+	s.trackDue(w.last, now)
 	seen := map[peer.ID]membership.Member{}
 	for _, m := range members {
 		seen[m.ID] = m
@@ -368,6 +365,14 @@ func (w *Watcher) previous(id roles.NodeID, now time.Time) *nodeState {
 		return &nodeState{since: w.startedAt}
 	}
 	return cmp.Or(w.last.nodes.byID[id], &nodeState{since: now})
+}
+
+// trackDue continues the time for which a site that is a master short has waited for the same change. last may be nil.
+func (s *Snapshot) trackDue(last *Snapshot, now time.Time) {
+	s.dueSince = now
+	if last != nil && last.State.IsMasterShort() && last.State.Reassignments.Due == s.State.Reassignments.Due {
+		s.dueSince = last.dueSince
+	}
 }
 
 // trackReadiness continues the node's time as Ready or as unready. A new master is not late while the site itself holds it

@@ -227,3 +227,19 @@ func TestWatcher_CountsAbsenceOfNewMemberFromItsEnrolment(t *testing.T) {
 	require.Contains(t, s.Health(time.Now()), NodeID(other.id.ID()))
 	require.Less(t, s.Health(time.Now())[NodeID(other.id.ID())].DeadFor, time.Hour)
 }
+
+func TestSnapshot_DueForCountsOnlyWhileSiteIsMasterShort(t *testing.T) {
+	var last *Snapshot
+	start := time.Now()
+	dueFor := func(hour int, wantedMasters int, due roles.NodeID) time.Duration {
+		s, now := siteOfMasters(1, 1, nil), start.Add(time.Duration(hour)*time.Hour)
+		s.State.Policy.AdditionalMasters, s.State.Reassignments.Due = wantedMasters-1, roles.Promotion(due)
+		s.trackDue(last, now)
+		last = s
+		return s.InputSince(start, now).DueFor
+	}
+	dueFor(0, 3, "v")
+	require.Zero(t, dueFor(1, 2, "v"), "the site has just become a master short")
+	require.Equal(t, time.Hour, dueFor(2, 2, "v"))
+	require.Zero(t, dueFor(3, 2, "w"))
+}
