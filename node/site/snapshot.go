@@ -348,13 +348,15 @@ func (w *Watcher) deriveSnapshot(
 		n.health.Drained = lease.Kind == rollout.KindReassignment && lease.Started
 		s.nodes.byID[node] = n
 	}
-	for id, n := range s.nodes.all() {
+	for _, n := range s.nodes.all() {
 		n.health.SettingsMismatch = n.hasFacts && len(serving) > 0 && !serving[n.facts.Kubernetes.SharedSettings]
 		n.health.HasOlderK3s = len(minors) > 0 && !n.facts.Rollout.K3s.IsZero() && n.facts.Rollout.K3s.Minor < slices.Min(minors)
-		n.trackReadiness(s.State, id, w.previous(id, now), now)
 	}
 	if s.State.Policy.UsesEtcd() { // not State.UsesEtcd: a report may be the first sign that etcd exists
 		w.observeEtcd(s, now)
+	}
+	for id := range s.nodes.all() {
+		s.trackReadiness(id, w.previous(id, now), now)
 	}
 	return s
 }
@@ -377,20 +379,31 @@ func (s *Snapshot) trackDue(last *Snapshot, now time.Time) {
 
 // trackReadiness continues the node's time as Ready or as unready. A new master is not late while the site itself holds it
 // up, for a tiebreaker or for the image that the other masters run.
-func (n *nodeState) trackReadiness(state roles.State, id roles.NodeID, before *nodeState, now time.Time) {
+func (s *Snapshot) trackReadiness(id roles.NodeID, before *nodeState, now time.Time) {
+	n, state := s.nodes.all()[id], &s.State
 	generation := state.RoleGenerations[id]
 	n.generation = generation.N
 	awaitsTiebreaker := generation.IsPending() && state.IsAwaitingTiebreaker()
-	awaitsImage := n.health.HasOlderK3s && n.facts.Image != "" && n.health.Installing
 	switch {
 	case n.health.Alive && (n.health.K8sReady || !state.Policy.Kubernetes):
 		n.readySince = cmp.Or(before.readySince, now)
-	case state.Roles[id].IsMaster() && (awaitsTiebreaker || awaitsImage):
+	case state.Roles[id].IsMaster() && (awaitsTiebreaker || s.awaitsImage(id, now)):
 	case n.generation != before.generation:
 		n.unreadySince = now
 	default:
 		n.unreadySince = cmp.Or(before.unreadySince, now)
 	}
+}
+
+// awaitsImage reports whether a new master is getting the image that it needs to join. A node that is on hold, cannot
+// download the image or has rolled back from it would wait forever.
+func (s *Snapshot) awaitsImage(id roles.NodeID, now time.Time) bool {
+	n := s.nodes.all()[id]
+	if !n.health.HasOlderK3s || !n.facts.Rollout.Problem.IsZero() {
+		return false
+	}
+	progress := rollout.MachineProgress(s.Rollout(now), string(id))
+	return progress.Step == rollout.CatchingUp && progress.Image.Digest != n.facts.Rollout.Rejected
 }
 
 // applyFacts updates the node's health from its facts.

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // fakeLedger is a ledger whose state the test sets directly.
@@ -242,4 +243,34 @@ func TestSnapshot_DueForCountsOnlyWhileSiteIsMasterShort(t *testing.T) {
 	require.Zero(t, dueFor(1, 2, "v"), "the site has just become a master short")
 	require.Equal(t, time.Hour, dueFor(2, 2, "v"))
 	require.Zero(t, dueFor(3, 2, "w"))
+}
+
+func TestSnapshot_NewMasterIsLateUnlessItCanCatchUp(t *testing.T) {
+	const image = "sha256:new"
+	for name, c := range map[string]struct {
+		but    func(*rollout.State, *RolloutFacts)
+		isLate bool
+	}{
+		"it fetches the image": {func(*rollout.State, *RolloutFacts) {}, false},
+		"it is on hold":        {func(s *rollout.State, _ *RolloutFacts) { *s = rollout.Apply(*s, rollout.Hold{ID: "c"}) }, true},
+		"it has rolled back":   {func(_ *rollout.State, f *RolloutFacts) { f.Rejected = image }, true},
+		"its download fails":   {func(_ *rollout.State, f *RolloutFacts) { f.Problem.Code = condition.RegistryUnreachable }, true},
+		"the image is in quarantine": {func(s *rollout.State, _ *RolloutFacts) {
+			s.Quarantine = []rollout.QuarantineEntry{{Digest: image}}
+		}, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, now := siteOfMasters(3, 3, nil), time.Now()
+			for _, n := range s.nodes.byID {
+				n.facts.Image, n.facts.Rollout.K3s.Minor = image, 37
+			}
+			n := s.nodes.byID["c"]
+			n.health = roles.Health{Alive: true, Installing: true, HasOlderK3s: true}
+			n.facts = Facts{Image: "sha256:old"}
+			n.facts.Rollout.K3s.Minor = 36
+			c.but(&s.RolloutState, &n.facts.Rollout)
+			s.trackReadiness("c", &nodeState{}, now)
+			require.Equal(t, c.isLate, s.Health(now.Add(time.Hour))["c"].UnreadyFor > 0)
+		})
+	}
 }
