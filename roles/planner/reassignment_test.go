@@ -383,6 +383,15 @@ func TestDemotion_ToTwoMastersWaitsForWitnessAndLease(t *testing.T) {
 	require.Equal(t, []roles.NodeID{"a", "b"}, in.State.Masters())
 }
 
+func TestDemotion_OfRebootingMasterWaitsForWitness(t *testing.T) {
+	in := healthySite()
+	in.State.Policy.AdditionalMasters, in.State.Policy.Witness = 1, "witness1-x@192.0.2.9:4849"
+	lose(in, "c", time.Second)
+	require.True(t, Next(*in).Waiting.Has(condition.DemotionAwaitsWitness))
+	commit(in)
+	require.Nil(t, in.State.Replacement)
+}
+
 func TestReinstalledMachine_TakesOverOnlyAfterRemoval(t *testing.T) {
 	for _, old := range []roles.NodeID{"c", "w"} {
 		in := healthySite()

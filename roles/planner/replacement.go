@@ -132,8 +132,8 @@ func (p *planner) surplusMaster() (last roles.NodeID) {
 	return cmp.Or(thirdMaster(p.State), last)
 }
 
-// planSurplus demotes a master that the site no longer needs. A working one first waits for the witness of a future pair,
-// and for its lease.
+// planSurplus demotes a master that the site no longer needs. It first waits for the witness of a future pair, even if
+// that master is offline: it may return, and the pair would survive no failure either. A working one also needs a lease.
 func (p *planner) planSurplus() {
 	last, reason := p.surplusMaster(), surplusReason(p.State)
 	isWorking := p.isWorking(last)
@@ -144,7 +144,7 @@ func (p *planner) planSurplus() {
 		return
 	}
 	blockers := RequestBlockers(p.Input, last, roles.RequestRemove)
-	if len(blockers) == 0 && isWorking && p.awaitsWitness() {
+	if len(blockers) == 0 && p.awaitsWitness() {
 		blockers = condition.DemotionAwaitsWitness.New().List()
 	}
 	switch {
