@@ -154,7 +154,7 @@ func healthySite() *roles.Input {
 	in.State.Epoch.CAHash, in.State.Epoch.Formed = "c0ffee", true
 	for i, m := range in.State.Members {
 		in.State.Members[i].Serial = string(m.ID)
-		h := roles.Health{Alive: true, K8sReady: true, ReadyFor: time.Hour}
+		h := roles.Health{Alive: true, AliveFor: time.Hour, K8sReady: true, ReadyFor: time.Hour}
 		if m.ID != "w" {
 			h.Voter, h.EtcdServing, h.EtcdMember, h.EtcdVoters = true, true, string(m.ID), 3
 		}
@@ -325,7 +325,7 @@ func TestRoleMove_DoesNotLeaveSiteShortOfMaster(t *testing.T) {
 		in := demoteForPreferredWorker(t, table)
 		drain(in, "w")
 		commit(in)
-		in.Health["w"] = roles.Health{Alive: true, UnreadyFor: readyTimeout}
+		in.Health["w"] = roles.Health{Alive: true, AliveFor: time.Hour, UnreadyFor: readyTimeout}
 		finishRemoval(in)
 		require.Equal(t, []roles.NodeID{"a", "b", "c"}, in.State.Masters())
 		require.Equal(t, 1, in.State.RoleGenerations["w"].Failures)
@@ -354,13 +354,27 @@ func TestReplacement_EndsIfSuccessorNeverJoins(t *testing.T) {
 		if hasOtherWorker {
 			rejoinAsWorker(in, "c")
 		}
-		in.Health["w"] = roles.Health{Alive: true, Voter: true, UnreadyFor: readyTimeout}
+		in.Health["w"] = roles.Health{Alive: true, AliveFor: time.Hour, Voter: true, UnreadyFor: readyTimeout}
 		commit(in)
 		if hasOtherWorker {
 			require.EqualValues(t, "c", in.State.Replacement.Successor)
 		} else {
 			require.Nil(t, in.State.Replacement, "no node could restart")
 		}
+	}
+}
+
+func TestNewMaster_GetsTimeToJoinAfterOutage(t *testing.T) {
+	for _, returned := range []roles.NodeID{"b", "w"} {
+		in := demoteForPreferredWorker(t, roles.NodeTable{"w": {Role: roles.Master}})
+		drain(in, "w")
+		commit(in)
+		in.Health["w"] = roles.Health{Alive: true, AliveFor: time.Hour, UnreadyFor: time.Hour}
+		h := in.Health[returned]
+		h.AliveFor = time.Minute
+		in.Health[returned] = h
+		commit(in)
+		require.Nil(t, in.State.Replacement, "%s has just returned", returned)
 	}
 }
 

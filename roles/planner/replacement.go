@@ -219,12 +219,14 @@ func (p *planner) repairMaster(id roles.NodeID) {
 	}
 }
 
-// hasFailedToJoin reports whether a live master is still no voter of etcd, long after it got a new role or name.
+// hasFailedToJoin reports whether a live master is still no voter of etcd, long after it got a new role or name. It
+// could not join while it or another master was offline.
 func (p *planner) hasFailedToJoin(id roles.NodeID) bool {
 	h := p.Health[id]
 	hasRejoined := p.State.HasEtcd() && p.State.RoleGenerations[id].N > 0
 	isOverdue := p.IsAlive(id) && h.UnreadyFor >= readyTimeout
-	return hasRejoined && isOverdue && !h.IsEtcdVoter()
+	wasOffline := func(master roles.NodeID) bool { return p.Health[master].AliveFor < readyTimeout }
+	return hasRejoined && isOverdue && !h.IsEtcdVoter() && !slices.ContainsFunc(slotHolders(p.State), wasOffline)
 }
 
 // replaceStalledMaster gives the role of a master that has failed to join to a stable worker, if there is one. Each such
