@@ -94,6 +94,7 @@ var (
 	NoSuccessor = define(Definition{
 		Code: "NoSuccessor", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "No online worker can replace the master.",
+		Remedy:  Advise("Start or add a node that may be a master."),
 	})
 	EtcdQuorumRequired = define(Definition{
 		Code: "EtcdQuorumRequired", Type: TypeRoleChangeBlocked, Severity: Error, NeedsLink: true,
