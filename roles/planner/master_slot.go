@@ -36,7 +36,7 @@ func (p masterSlot) assessLoss() (*roles.Replacement, condition.List) {
 	switch {
 	case h.Conflict:
 		return nil, nil // planAddress reports it
-	case p.State.Policy.MasterCount() == 1 || !p.State.Policy.HA:
+	case p.State.Policy.MasterCount() == 1 && len(slotHolders(p.State)) == 1:
 		return nil, condition.OnlyMasterLost.New().List()
 	case h.ShutDown:
 		return nil, h.Absence(p.holder).List()

@@ -364,6 +364,20 @@ func TestReplacement_EndsIfSuccessorNeverJoins(t *testing.T) {
 	}
 }
 
+func TestReplacement_EndsIfSuccessorIsLostAndNoLongerNeeded(t *testing.T) {
+	in := healthySite()
+	lose(in, "c", time.Hour)
+	finishRemoval(in)
+	in.Health["c"] = roles.Health{DeadFor: time.Hour}
+	in.State.Policy.AdditionalMasters = 0
+	in.Health["w"] = roles.Health{DeadFor: time.Minute, UnreadyFor: time.Minute}
+	require.False(t, Next(*in).Waiting.Has(condition.OnlyMasterLost), "its remedy would restore a snapshot")
+
+	in.Health["w"] = roles.Health{DeadFor: readyTimeout, UnreadyFor: readyTimeout}
+	commit(in)
+	require.True(t, in.State.Replacement.Stops("w"))
+}
+
 func TestNewMaster_GetsTimeToJoinAfterOutage(t *testing.T) {
 	for _, returned := range []roles.NodeID{"b", "w"} {
 		in := demoteForPreferredWorker(t, roles.NodeTable{"w": {Role: roles.Master}})

@@ -245,7 +245,7 @@ func (p *planner) replaceStalledMaster(id roles.NodeID) {
 
 // superviseSuccessor ends a replacement when its successor has joined, or has had its time. No node restarts until then.
 func (p *planner) superviseSuccessor(r roles.Replacement) {
-	isOverdue := p.IsAlive(r.Successor) && p.Health[r.Successor].UnreadyFor >= readyTimeout
+	isOverdue := p.Health[r.Successor].UnreadyFor >= readyTimeout
 	switch {
 	case !p.State.IsMember(r.Successor) || !p.State.Roles[r.Successor].IsMaster(), isReadyVoter(p.Input, r.Successor),
 		isOverdue, isJoinBlocked(p.Input, r), strandedThird(p.Input) != "":
