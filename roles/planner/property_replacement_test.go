@@ -154,8 +154,9 @@ func (h *stateMachine) checkCancellation(t *rapid.T, state roles.State) {
 
 // checkReplacement checks the replacement rules against the simulation's ground truth.
 func (h *stateMachine) checkReplacement(t *rapid.T, state roles.State, r roles.Replacement) {
-	if r.Planned {
-		h.checkReassignment(t, state, r.Old, state.Reassignments.Due.Successor)
+	require.False(t, r.Planned && r.Old != h.drained, "it has not drained under the lease")
+	if due := state.Reassignments.Due; r.Planned && due.ID == r.Old && due.Role == roles.Worker {
+		h.checkReassignment(t, state, r.Old, due.Successor)
 		return
 	}
 	open := state.Replacement

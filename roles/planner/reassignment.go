@@ -151,7 +151,6 @@ func (p *planner) reassign(r roles.Reassignment) {
 		if r.Successor != "" {
 			demotion.Reason = "another node is preferred as a master"
 		}
-		demotion.Planned = true
 		p.decide(roles.OpenReplacement{Replacement: demotion})
 	default:
 		p.promote(r.ID)

@@ -411,6 +411,16 @@ func TestDemotion_ToTwoMastersWaitsForWitnessAndLease(t *testing.T) {
 	require.Equal(t, []roles.NodeID{"a", "b"}, in.State.Masters())
 }
 
+func TestDemotion_OfRejoiningMasterKeepsItsLease(t *testing.T) {
+	in := healthySite()
+	in.State.Policy.AdditionalMasters = 0
+	in.Health["c"] = roles.Health{Alive: true, Voter: true, Installing: true}
+	drain(in, "c") // for a rename
+	commit(in)
+	require.True(t, in.State.Replacement.Stops("c"))
+	require.True(t, in.State.Replacement.Planned)
+}
+
 func TestDemotion_OfRebootingMasterWaitsForWitness(t *testing.T) {
 	in := healthySite()
 	in.State.Policy.AdditionalMasters, in.State.Policy.Witness = 1, "witness1-x@192.0.2.9:4849"

@@ -159,11 +159,12 @@ func (p *planner) planSurplus() {
 	}
 }
 
-// demotion returns the replacement that makes a master a worker, and names no successor.
+// demotion returns the replacement that makes a master a worker, and names no successor. A node that has drained
+// keeps its lease until it is a worker, so that no other change begins meanwhile.
 func (p *planner) demotion(id roles.NodeID, reason string) roles.Replacement {
 	return roles.Replacement{
 		Old: id, EtcdMember: p.Health[id].EtcdMember, Survivor: p.slot(id).survivor(true), Step: roles.StepRemove,
-		Reason: reason,
+		Reason: reason, Planned: p.Health[id].Drained,
 	}
 }
 
