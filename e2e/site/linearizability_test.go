@@ -127,7 +127,8 @@ func (s *faultySite) logf(format string, args ...any) {
 	s.t.Logf("%s %s", time.Now().Format("15:04:05.000"), fmt.Sprintf(format, args...))
 }
 
-// followBoots starts clients on the nodes that have booted, and watches their addresses.
+// followBoots starts clients on the nodes that have booted, and watches their addresses. It stops the clients of those
+// that are off: a client reaches its node by a process ID, which the kernel may soon give to a node of another lab.
 func (s *faultySite) followBoots(rows map[string]lab.NodeStatus) {
 	for name, row := range rows {
 		if previous := s.clients[name]; previous != nil && previous.pid != row.PID {
@@ -318,11 +319,13 @@ func (s *faultySite) cutPowerOfOne() { s.cutPowerOf(s.pick(slices.Concat(s.maste
 func (s *faultySite) cutPowerOf(name string) {
 	s.recordFault("power cut of one node", name)
 	s.cutPower(name)
+	s.followBoots(s.rows())
 }
 
 func (s *faultySite) cutPowerOfAll() {
 	s.recordFault("power cut of all nodes", s.names())
 	require.NoError(s.t, s.Kill(s.t.Context()))
+	s.followBoots(s.rows())
 }
 
 // alternateMasters lets a master miss writes. It then returns, and just before or after that another master fails.
