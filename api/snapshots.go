@@ -5,14 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/muster-edge/muster/roles"
 )
 
-// Snapshot is a copy of the cluster's datastore on a master's disk, as `muster snapshot list -o json` shows it.
+// Snapshot is a copy of the cluster's datastore on a node's disk, as `muster snapshot list -o json` shows it.
 type Snapshot struct {
-	Name      string    `json:"name"`
+	Name string `json:"name"`
+	// Node is the name of the node that stores the snapshot.
+	Node      string    `json:"node"`
 	CreatedAt time.Time `json:"created_at"`
 	// K3s is the version that wrote the data, or "" if unknown.
 	K3s    string `json:"k3s"`
@@ -21,7 +24,7 @@ type Snapshot struct {
 	Keep bool `json:"keep"`
 	// Sealed means that the snapshot is encrypted with the site's snapshot key.
 	Sealed bool `json:"sealed"`
-	// Datastore is "etcd" or "sqlite", Size is in bytes, and Path is the snapshot's directory.
+	// Datastore is "etcd" or "sqlite", Size is in bytes, and Path is the snapshot's directory, or its file if K3s took it.
 	Datastore string `json:"datastore"`
 	Size      int64  `json:"size"`
 	Path      string `json:"path"`
@@ -95,10 +98,16 @@ func (c *Client) WaitForRestore(ctx context.Context, snapshot string, progress f
 	return last, err
 }
 
+// SortSnapshots sorts the newest snapshot first, and keeps the order of those of the same time.
+func SortSnapshots(all []Snapshot) {
+	slices.SortStableFunc(all, func(a, b Snapshot) int { return b.CreatedAt.Compare(a.CreatedAt) })
+}
+
 // WriteSnapshots writes the table of `muster snapshot list`.
 func WriteSnapshots(w io.Writer, all []Snapshot) error {
-	return WriteTable(w, []string{"SNAPSHOT", "K3S", "DATASTORE", "SIZE", "REASON"}, all, func(item Snapshot) []string {
-		return []string{item.Name, item.K3s, item.Datastore, fmt.Sprintf("%.1f MB", float64(item.Size)/1e6), item.Reason}
+	header := []string{"SNAPSHOT", "NODE", "K3S", "DATASTORE", "SIZE", "REASON"}
+	return WriteTable(w, header, all, func(item Snapshot) []string {
+		return []string{item.Name, item.Node, item.K3s, item.Datastore, fmt.Sprintf("%.1f MB", float64(item.Size)/1e6), item.Reason}
 	})
 }
 

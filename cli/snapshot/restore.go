@@ -64,13 +64,10 @@ That worker becomes the master, and the other nodes follow it after confirmation
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if (len(args) == 1) == req.Cancel {
 			return cmdutil.UsageError(errors.New("specify either a snapshot or --cancel; " +
-				"`muster snapshot list` lists this node's snapshots"))
+				"`muster snapshot list` lists the snapshots"))
 		}
 		req.Snapshot = cmdutil.OptionalArg(args)
-		site, node := cmdutil.Target(c)
-		if site != "" && node == "" {
-			return cmdutil.UsageError(errors.New("each node has its own snapshots; select one with --node"))
-		}
+		site, _ := cmdutil.Target(c)
 		if site == "" && strings.Contains(req.Snapshot, "/") { // the agent has a different working directory
 			path, err := filepath.Abs(req.Snapshot)
 			if err != nil {
@@ -79,6 +76,9 @@ That worker becomes the master, and the other nodes follow it after confirmation
 			req.Snapshot = path
 		}
 		if !req.Cancel {
+			if err := selectHolder(c, req.Snapshot); err != nil {
+				return err
+			}
 			plan, err := cmdutil.Call(c, api.RestoreSnapshot, req)
 			if err != nil {
 				return err

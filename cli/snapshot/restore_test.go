@@ -138,9 +138,3 @@ func TestClusterRestore_PrintsProgressWithoutRemedies(t *testing.T) {
 	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.Contains(t, r.Stderr, cause.Message+"\n")
 }
-
-func TestClusterRestore_RequiresNodeWithSite(t *testing.T) {
-	r := clitest.Run(t, "", "--site", "berlin", "snapshot", "restore", "daily", "--yes")
-	require.Equal(t, api.ExitUsage, r.Code)
-	require.Contains(t, r.Stderr, "--node")
-}

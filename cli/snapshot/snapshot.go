@@ -36,24 +36,24 @@ last three of these automatic snapshots.`,
   muster snapshot list`,
 	}, cmdutil.QueryEndpoint(api.TakeSnapshot),
 		func(w io.Writer, snapshot api.Snapshot) error {
-			_, err := fmt.Fprintf(w, "%s: %.1f MB in %s\n", snapshot.Name, float64(snapshot.Size)/1e6, snapshot.Path)
+			_, err := fmt.Fprintf(w, "%s: %.1f MB on %s, in %s\n",
+				snapshot.Name, float64(snapshot.Size)/1e6, snapshot.Node, snapshot.Path)
 			return err
 		})
-	list := cmdutil.QueryCommand(&cobra.Command{
-		Use: "list", Args: cobra.NoArgs,
-		Short: "List the snapshots on this node",
-	}, cmdutil.QueryEndpoint(api.GetSnapshots), api.WriteSnapshots)
-	parent.AddCommand(create, list, newKeyCommand(), newRemoveCommand(), cmdutil.AllowRemote(newRestoreCommand()))
+	parent.AddCommand(create, newListCommand(), newKeyCommand(), newRemoveCommand(), cmdutil.AllowRemote(newRestoreCommand()))
 	return parent
 }
 
 func newRemoveCommand() *cobra.Command {
 	c := cmdutil.AllowRemote(&cobra.Command{
 		Use: "remove NAME", Args: cobra.ExactArgs(1), ValidArgsFunction: completeSnapshots,
-		Short: "Delete a snapshot from this node",
+		Short: "Delete a snapshot",
 	})
 	confirm := cmdutil.AddConfirmFlags(c)
 	c.RunE = func(c *cobra.Command, args []string) error {
+		if err := selectHolder(c, args[0]); err != nil {
+			return err
+		}
 		if proceed, err := cmdutil.ConfirmAction(c, confirm, "Snapshot "+args[0]+" will be permanently deleted."); !proceed {
 			return err
 		}

@@ -10,7 +10,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -223,22 +222,28 @@ func (s Store) Import(path string, snap Snapshot) (Snapshot, error) {
 	return s.create(snap, info.Size(), func(dir string) error { return copyFile(path, filepath.Join(dir, etcdFile)) })
 }
 
-// Newest returns the name and time of the newest snapshot that is not corrupt. For one of K3s's own snapshots, the name
-// is its path. The error wraps ErrNotFound if there is none.
+// ListK3s returns the etcd snapshots that K3s has taken, in the default --etcd-snapshot-dir. They are not in the store
+// until they are imported, so the name of each is its path.
+func (s Store) ListK3s() (all []Snapshot) {
+	paths, _ := filepath.Glob(s.Root + upstream.EtcdSnapshotsDir + "/*") // the pattern is valid
+	for _, path := range paths {
+		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
+			all = append(all, Snapshot{
+				Name: strings.TrimPrefix(path, s.Root), Taken: info.ModTime(), Reason: "taken by K3s", Kind: Etcd, Size: info.Size(),
+			})
+		}
+	}
+	return all
+}
+
+// Newest returns the name and time of the newest snapshot that is neither corrupt nor compressed. For one of K3s's own
+// snapshots, the name is its path. The error wraps ErrNotFound if there is none.
 func (s Store) Newest() (name string, taken time.Time, err error) {
 	all, err := s.List()
-	if err != nil {
-		return "", time.Time{}, err
-	}
-	if i := slices.IndexFunc(all, func(snap Snapshot) bool { return !snap.Corrupt }); i >= 0 {
-		name, taken = all[i].Name, all[i].Taken
-	}
-	candidates, err := filepath.Glob(filepath.Join(s.Root+upstream.EtcdSnapshotsDir, "*"))
-	for _, path := range candidates {
-		info, statErr := os.Stat(path)
-		usable := statErr == nil && info.Mode().IsRegular() && filepath.Ext(path) != ".zip"
-		if usable && info.ModTime().After(taken) {
-			name, taken = strings.TrimPrefix(path, s.Root), info.ModTime()
+	for _, snap := range append(all, s.ListK3s()...) {
+		usable := !snap.Corrupt && filepath.Ext(snap.Name) != ".zip"
+		if usable && snap.Taken.After(taken) {
+			name, taken = snap.Name, snap.Taken
 		}
 	}
 	if name == "" && err == nil {

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,21 +29,40 @@ type Distro interface {
 	TakeSnapshot(ctx context.Context, snap snapshot.Snapshot) (snapshot.Snapshot, error)
 }
 
-// Snapshots lists the local snapshots.
+// Snapshots lists the local snapshots, including K3s's own, the newest first.
 func (c *Commands) Snapshots(context.Context, api.Empty) ([]api.Snapshot, error) {
+	s, err := c.Watch.Snapshot()
+	if err != nil {
+		return nil, err
+	}
 	all, err := snapshotStore.List()
 	resp := []api.Snapshot{}
-	for _, snap := range all {
-		resp = append(resp, c.toAPISnapshot(snap))
+	for _, snap := range append(all, snapshotStore.ListK3s()...) {
+		resp = append(resp, toAPISnapshot(snap, c.NodeName(s.Self)))
 	}
+	api.SortSnapshots(resp)
 	return resp, err
 }
 
-func (c *Commands) toAPISnapshot(snap snapshot.Snapshot) api.Snapshot {
-	return api.Snapshot{
-		Name: snap.Name, CreatedAt: snap.Taken, K3s: snap.K3s, Reason: snap.Reason, Keep: snap.Pinned, Sealed: snap.Sealed,
-		Datastore: string(snap.Kind), Size: snap.Size, Path: filepath.Join(snapshot.Dir, snap.Name),
+func toAPISnapshot(snap snapshot.Snapshot, node string) api.Snapshot {
+	path := snap.Name
+	if !filepath.IsAbs(path) {
+		path = filepath.Join(snapshot.Dir, path)
 	}
+	return api.Snapshot{
+		Name: filepath.Base(path), Node: node, CreatedAt: snap.Taken, K3s: snap.K3s, Reason: snap.Reason, Keep: snap.Pinned,
+		Sealed: snap.Sealed, Datastore: string(snap.Kind), Size: snap.Size, Path: path,
+	}
+}
+
+// k3sSnapshotPath returns the path of one of K3s's own snapshots, or "" if none has this name.
+func k3sSnapshotPath(name string) string {
+	for _, snap := range snapshotStore.ListK3s() {
+		if filepath.Base(snap.Name) == name {
+			return snap.Name
+		}
+	}
+	return ""
 }
 
 // RemoveSnapshot deletes a snapshot, unless it is being restored.
@@ -50,19 +70,23 @@ func (c *Commands) RemoveSnapshot(_ context.Context, name string) (api.Empty, er
 	if s, err := c.Watch.Snapshot(); err == nil && s.State.Restore.InProgress() && s.State.Restore.Snapshot == name {
 		return nil, fmt.Errorf("%w: snapshot %s is being restored", api.ErrRefused, name)
 	}
+	if k3sSnapshotPath(name) != "" {
+		return nil, fmt.Errorf("%w: K3s manages snapshot %s. Run `k3s etcd-snapshot delete` on its node", api.ErrRefused, name)
+	}
 	return nil, wrapSnapshotNotFound(snapshotStore.Remove(name))
 }
 
 func wrapSnapshotNotFound(err error) error {
 	if errors.Is(err, snapshot.ErrNotFound) {
-		return api.UsageError(fmt.Errorf("%w; run `muster snapshot list` to list this node's snapshots", err))
+		return api.UsageError(fmt.Errorf("%w on this node; see `muster snapshot list`", err))
 	}
 	return err
 }
 
 // TakeSnapshot takes a snapshot. A serving K3s keeps running.
 func (c *Commands) TakeSnapshot(ctx context.Context, _ api.Empty) (api.Snapshot, error) {
-	if _, err := c.requireDatastore("take a snapshot"); err != nil {
+	s, err := c.requireDatastore("take a snapshot")
+	if err != nil {
 		return api.Snapshot{}, err
 	}
 	all, err := snapshotStore.List()
@@ -85,7 +109,7 @@ func (c *Commands) TakeSnapshot(ctx context.Context, _ api.Empty) (api.Snapshot,
 		return api.Snapshot{}, err
 	}
 	c.Event("restore", "took snapshot "+snap.Name, requestedBy(ctx))
-	return c.toAPISnapshot(snap), nil
+	return toAPISnapshot(snap, c.NodeName(s.Self)), nil
 }
 
 // maxManualSnapshots limits the snapshots that users can create. Otherwise a stolen operator key could fill every
@@ -182,7 +206,7 @@ func (c *Commands) RestoreSnapshot(ctx context.Context, req api.RestoreRequest) 
 // findSnapshot returns the requested snapshot. A snapshot file that has not been imported yet is identified by its
 // path.
 func (c *Commands) findSnapshot(req api.RestoreRequest) (snapshot.Snapshot, error) {
-	path := req.Snapshot
+	path := cmp.Or(k3sSnapshotPath(req.Snapshot), req.Snapshot)
 	if !filepath.IsAbs(path) {
 		snap, err := snapshotStore.Find(path)
 		return snap, wrapSnapshotNotFound(err)

@@ -1,6 +1,8 @@
 package commands
 
 import (
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -10,6 +12,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/snapshot"
+	"github.com/muster-edge/muster/k3s/upstream"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
@@ -62,4 +65,35 @@ func TestTakeSnapshot_LimitsManualSnapshots(t *testing.T) {
 	all := append(slices.Repeat([]snapshot.Snapshot{req}, maxManualSnapshots-1), snapshot.Snapshot{Reason: "before a restore", Pinned: true})
 	require.NoError(t, checkManualSnapshotLimit(all))
 	require.ErrorIs(t, checkManualSnapshotLimit(append(all, req)), api.ErrRefused)
+}
+
+// useSnapshotRoot gives the commands an empty machine with these files.
+func useSnapshotRoot(t *testing.T, files map[string]string) {
+	snapshotStore.Root = t.TempDir()
+	t.Cleanup(func() { snapshotStore.Root = "" })
+	for path, text := range files {
+		require.NoError(t, os.MkdirAll(filepath.Dir(snapshotStore.Root+path), 0o700))
+		require.NoError(t, os.WriteFile(snapshotStore.Root+path, []byte(text), 0o600))
+	}
+}
+
+func TestSnapshots_IncludesThoseOfK3s(t *testing.T) {
+	const name = "etcd-snapshot-m1-1766286000"
+	const path = upstream.DatabaseDir + "/snapshots/" + name
+	useSnapshotRoot(t, map[string]string{
+		path:                                "data",
+		snapshot.Dir + "/old/snapshot.json": `{"taken": "2020-01-01T00:00:00Z"}`,
+	})
+	s := controllertest.NewLANSite(t)
+	c := &Commands{
+		Agent: &controllertest.Agent{Names: func(roles.NodeID) string { return "m1" }},
+		Watch: siteFunc(func() (*site.Snapshot, error) { return s.SnapshotOf("m1"), nil }),
+	}
+	all, err := c.Snapshots(t.Context(), nil)
+	require.NoError(t, err)
+	require.Len(t, all, 2)
+	require.Equal(t, []string{name, "m1", path}, []string{all[0].Name, all[0].Node, all[0].Path})
+	require.Equal(t, all[0].Path, k3sSnapshotPath(name))
+	_, err = c.RemoveSnapshot(t.Context(), name)
+	require.ErrorIs(t, err, api.ErrRefused)
 }
