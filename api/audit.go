@@ -39,6 +39,7 @@ var auditActions = map[string]string{
 	Reboot.Route:           "reboot node",
 	ShutDown.Route:         "shut down",
 	TakeSnapshot.Route:     "take snapshot",
+	ExportSnapshot.Route:   "export snapshot",
 	SetOutOfService.Route:  "mark node out of service",
 	ChangeRollout.Route:    "change rollout",
 	UploadImage.Route:      "upload image",

@@ -17,7 +17,7 @@ func TestBaseline_FormatsAreCompatible(t *testing.T) {
 		ChangeConfig, GetToken, RotateToken, Revoke, ApproveNode, ConfirmRecovery, MergeSite, RestoreSnapshot,
 		GetSnapshotKey, RemoveSnapshot, GetRecoveryKey, AddUser, RemoveUser, GetAudit, RotateTokenOnce, GetRescue,
 		GetSSHHostKeys, GetJournal, GetKubeconfig, RecoverLedger, FollowRecovery, AbandonSite, SetFleet, GetTPMEventLog,
-		GetStepOutput, UploadImage, ShutDown,
+		GetStepOutput, UploadImage, ShutDown, ExportSnapshot,
 	}
 	require.Len(t, endpoints, len(routes), "list every endpoint")
 	for _, e := range endpoints {
@@ -32,5 +32,7 @@ func (e Endpoint[Req, Resp]) check(b *baselinetest.Fixtures) {
 	if _, body := requestParts(new(Req)); body != nil {
 		b.StrictJSON(name+" request", body)
 	}
-	b.JSON(name+" response", new(Resp))
+	if _, isFile := any(new(Resp)).(*Download); !isFile {
+		b.JSON(name+" response", new(Resp))
+	}
 }

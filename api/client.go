@@ -109,9 +109,18 @@ func Call[Req, Resp any](
 	}
 	p, ok := any(req).(dryRunner)
 	dryRun := ok && p.isDryRun()
-	text, err = c.do(ctx, request, method == http.MethodGet || dryRun || isUpload)
+	download, isDownload := any(&resp).(*Download)
+	isTransfer := isUpload || isDownload
+	response, err := c.do(ctx, request, method == http.MethodGet || dryRun || isTransfer)
 	if err != nil {
 		return resp, err
+	}
+	if isDownload {
+		download.ReadCloser = response.Body
+		return resp, nil
+	}
+	if text, err = readResponse(response, c.maxResponseSize); err != nil {
+		return resp, fmt.Errorf("read the agent's response: %w", err)
 	}
 	// The response is untrusted, and is displayed in a terminal or the web UI.
 	if metrics, ok := any(&resp).(*Metrics); ok {
@@ -123,9 +132,9 @@ func Call[Req, Resp any](
 	return resp, err
 }
 
-// do returns the raw response body. If a request that is not readOnly is interrupted, the error warns that it may still
-// take effect.
-func (c *Client) do(ctx context.Context, request *http.Request, readOnly bool) ([]byte, error) {
+// do returns a successful response, whose body the caller must close. If a request that is not readOnly is interrupted,
+// the error warns that it may still take effect.
+func (c *Client) do(ctx context.Context, request *http.Request, readOnly bool) (*http.Response, error) {
 	response, err := c.http.Do(request)
 	switch {
 	case err != nil && ctx.Err() != nil && readOnly:
@@ -135,14 +144,10 @@ func (c *Client) do(ctx context.Context, request *http.Request, readOnly bool) (
 			"Check with `muster site ledger`", ctx.Err())
 	case err != nil:
 		return nil, c.wrapTransportError(err)
+	case response.StatusCode == http.StatusOK:
+		return response, nil
 	}
 	data, err := readResponse(response, c.maxResponseSize)
-	if response.StatusCode == http.StatusOK {
-		if err != nil {
-			err = fmt.Errorf("read the agent's response: %w", err)
-		}
-		return data, err
-	}
 	var f ErrorResponse
 	if err != nil || json.Unmarshal(sanitize.JSON(data, sanitize.Text), &f) != nil {
 		// The agent's own status text is untrusted.

@@ -26,6 +26,9 @@ type Upload struct {
 	Size int64
 }
 
+// Download is a response whose body is a file instead of JSON. Whoever receives it must close it.
+type Download struct{ io.ReadCloser }
+
 // Endpoints for viewers. They change nothing.
 var (
 	GetMe        = readOnlyEndpoint[Empty, Me]("GET /v1/me", roles.LevelViewer)
@@ -73,6 +76,10 @@ var (
 
 	// UploadImage verifies and stages an OCI archive. The result is a target for [ChangeRollout].
 	UploadImage = auditedEndpoint[Upload, rollout.Image]("POST /v1/images", roles.LevelAdmin)
+
+	// ExportSnapshot takes a snapshot, and returns it encrypted to the admins' keys and the configuration's SSH keys, in
+	// the format of package k3s/snapshot/archive.
+	ExportSnapshot = auditedEndpoint[Empty, Download]("POST /v1/snapshots/export", roles.LevelAdmin)
 
 	GetToken        = auditedEndpoint[Empty, string]("GET /v1/token", roles.LevelAdmin)
 	RotateToken     = auditedEndpoint[Empty, string]("POST /v1/token", roles.LevelAdmin)

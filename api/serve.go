@@ -102,6 +102,12 @@ var ErrRefused = errors.New("refused")
 
 // WriteResponse writes a handler's result or error. The error determines the caller's exit code.
 func WriteResponse(w http.ResponseWriter, value any, err error) {
+	if file, isFile := value.(Download); isFile && err == nil {
+		defer file.Close()
+		w.Header().Set("Content-Type", "application/octet-stream")
+		_, _ = io.Copy(w, file) // the client verifies the file
+		return
+	}
 	w.Header().Set("Content-Type", "application/json")
 	if err != nil {
 		f := ErrorResponse{Error: err.Error(), Exit: ExitFailed}

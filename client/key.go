@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/ed25519"
 	"crypto/rand"
+	"crypto/rsa"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
@@ -16,6 +17,8 @@ import (
 	"strings"
 	"sync"
 
+	"filippo.io/age"
+	"filippo.io/age/agessh"
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/term"
 
@@ -66,19 +69,45 @@ func (cfg Config) UnlockedEnv() ([]string, error) {
 	return append(os.Environ(), PassphraseEnv+"="+key.passphrase), err
 }
 
-func (cfg Config) readKey() (key unlockedKey, _ error) {
+// ReadIdentity returns the Ed25519 or RSA key in a file of OpenSSH's format, such as the [KeyFile], for decrypting with
+// age. It gets a passphrase like [Config.Key].
+func ReadIdentity(path string) (age.Identity, error) {
+	text, err := durable.ReadFileLimit(path, MaxFileSize)
+	var key unlockedKey
+	if err == nil {
+		key, err = unlockKey(path, text)
+	}
+	if err != nil {
+		return nil, api.UsageError(fmt.Errorf("read the key %s: %w", path, err))
+	}
+	switch private := key.private.(type) {
+	case *ed25519.PrivateKey:
+		return agessh.NewEd25519Identity(*private)
+	case *rsa.PrivateKey:
+		return agessh.NewRSAIdentity(private)
+	}
+	return nil, api.UsageError(fmt.Errorf("%s is neither an Ed25519 key nor an RSA key", path))
+}
+
+func (cfg Config) readKey() (unlockedKey, error) {
 	text, err := durable.ReadFileLimit(cfg.KeyPath(), MaxFileSize)
 	if errors.Is(err, fs.ErrNotExist) {
 		text, err = cfg.createKey()
 	}
-	if err == nil {
-		key.private, err = ssh.ParseRawPrivateKey(text)
+	if err != nil {
+		return unlockedKey{}, err
 	}
+	return unlockKey(cfg.KeyPath(), text)
+}
+
+// unlockKey parses the text of the key at path.
+func unlockKey(path string, text []byte) (key unlockedKey, err error) {
+	key.private, err = ssh.ParseRawPrivateKey(text)
 	if !errors.As(err, new(*ssh.PassphraseMissingError)) {
 		return key, err
 	}
 	unlock, _ := unlockedKeys.LoadOrStore(string(text), sync.OnceValues(func() (key unlockedKey, err error) {
-		if key.passphrase, err = readPassphrase("Passphrase for " + cfg.KeyPath() + ": "); err == nil {
+		if key.passphrase, err = readPassphrase("Passphrase for " + path + ": "); err == nil {
 			key.private, err = ssh.ParseRawPrivateKeyWithPassphrase(text, []byte(key.passphrase))
 		}
 		if errors.Is(err, x509.IncorrectPasswordError) {

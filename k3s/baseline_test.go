@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-edge/muster/internal/baselinetest"
 	"github.com/muster-edge/muster/k3s/snapshot"
+	"github.com/muster-edge/muster/k3s/snapshot/archive"
 )
 
 func TestBaseline_FormatsAreCompatible(t *testing.T) {
@@ -17,6 +18,7 @@ func TestBaseline_FormatsAreCompatible(t *testing.T) {
 	b.JSON("file "+filepath.Base(metaFile), datastoreMeta{})
 	b.JSON("file "+SysctlBackupFile, map[string]string{})
 	b.JSON("file snapshot.json", snapshot.Snapshot{})
+	b.JSON("file sealed.age", archive.Header{})
 
 	// If the hashes differed, a new agent would restart the K3s that an old one started.
 	settings, err := Spec{

@@ -3,8 +3,6 @@ package snapshot
 
 import (
 	"errors"
-	"fmt"
-	"io"
 
 	"github.com/spf13/cobra"
 
@@ -21,26 +19,7 @@ func NewCommand() *cobra.Command {
 		Long: `A snapshot holds Kubernetes's objects, but not the contents of volumes. An
 application's database needs its own backup.`,
 	}
-	create := cmdutil.QueryCommand(&cobra.Command{
-		Use: "create", Args: cobra.NoArgs,
-		Short: "Take a snapshot of the Kubernetes datastore (on a master)",
-		Long: `Take a snapshot of the Kubernetes datastore while the cluster keeps running.
-
-The snapshot is stored on this master's disk. It survives a wipe of the node but
-not the loss of the disk, so copy the printed directory elsewhere. It contains
-the cluster's secrets and can be restored only to this cluster.
-
-Muster also takes a snapshot before each K3s upgrade of a master, and keeps the
-last three of these automatic snapshots.`,
-		Example: `  muster snapshot create
-  muster snapshot list`,
-	}, cmdutil.QueryEndpoint(api.TakeSnapshot),
-		func(w io.Writer, snapshot api.Snapshot) error {
-			_, err := fmt.Fprintf(w, "%s: %.1f MB on %s, in %s\n",
-				snapshot.Name, float64(snapshot.Size)/1e6, snapshot.Node, snapshot.Path)
-			return err
-		})
-	parent.AddCommand(create, newListCommand(), newKeyCommand(), newRemoveCommand(), cmdutil.AllowRemote(newRestoreCommand()))
+	parent.AddCommand(newCreateCommand(), newListCommand(), newKeyCommand(), newRemoveCommand(), cmdutil.AllowRemote(newRestoreCommand()))
 	return parent
 }
 

@@ -14,12 +14,13 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/k3s/snapshot/archive"
 	"github.com/muster-edge/muster/k3s/sqlite"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
 // tokenFile is the server token's file in a snapshot.
-const tokenFile = "token"
+const tokenFile = archive.TokenFile
 
 // etcdFile is the data file of an etcd snapshot.
 const etcdFile = "etcd-snapshot"
@@ -125,16 +126,14 @@ func (s Store) copyRunning(
 		return errors.Join(content(file), file.Close())
 	}
 	if kind == Etcd {
-		if err = write(etcdFile, etcd); err == nil {
-			err = Verify(filepath.Join(dir, etcdFile))
-		}
+		err = write(etcdFile, etcd)
 	} else {
 		err = withLockedSQLite(ctx, s.Root+upstream.DatabaseDir, func(name string, content io.Reader) error {
 			return write(name, func(w io.Writer) error { _, err := io.Copy(w, content); return err })
 		})
-		if err == nil { // a damaged copy must not displace a good one
-			err = sqlite.Check(filepath.Join(dir, datastoreFiles[SQLite][0]))
-		}
+	}
+	if err == nil { // a damaged copy must not displace a good one
+		err = verifyCopy(kind, dir)
 	}
 	if err == nil {
 		err = s.copyToken(dir)
@@ -146,6 +145,14 @@ func (s Store) copyRunning(
 		names = append(names, tokenFile)
 	}
 	return names, nil
+}
+
+// verifyCopy returns an error unless dir has an intact datastore of this kind.
+func verifyCopy(kind Kind, dir string) error {
+	if kind == Etcd {
+		return Verify(filepath.Join(dir, etcdFile))
+	}
+	return sqlite.Check(filepath.Join(dir, datastoreFiles[SQLite][0]))
 }
 
 // copyEtcd writes etcd's database in the format of `etcdctl snapshot save`: the database, followed by its SHA-256.

@@ -1,26 +1,24 @@
 package snapshot
 
 import (
-	"archive/tar"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"filippo.io/age"
-	"github.com/klauspost/compress/zstd"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/k3s/snapshot/archive"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
-// sealedFile is the data file of a sealed snapshot: a compressed and encrypted tar archive of an ordinary snapshot,
-// with the metadata first. `age -d -i KEY sealed.age | zstd -d | tar x` opens it without Muster.
+// sealedFile is the data file of a sealed snapshot, in the format of package archive.
 const sealedFile = "sealed.age"
 
 // maxIdentities limits a key to 7.5 kB. A node keeps only ten sealed snapshots, so older identities matter only for
@@ -40,9 +38,6 @@ func NewKey(previous string) (string, error) {
 	all := append([]string{newest.String()}, strings.Fields(previous)...)
 	return strings.Join(all[:min(len(all), maxIdentities)], "\n"), nil
 }
-
-// ErrWrongKey means that a snapshot was sealed with another key.
-var ErrWrongKey = errors.New("the snapshot was encrypted with a different key")
 
 // errInvalidKey replaces age's errors, which may quote part of the key.
 var errInvalidKey = errors.New("invalid key: each line of a snapshot key begins with AGE-SECRET-KEY-1")
@@ -80,65 +75,51 @@ func (s Store) Seal(
 	snap = snap.withTimestamp() // the timestamp is sealed too
 	snap.Sealed = true
 	return s.create(snap, 2*size, func(dir string) error { // plaintext and ciphertext briefly coexist
-		names, err := s.copyRunning(ctx, snap.Kind, dir, etcd)
-		if err != nil {
-			return err
-		}
-		err = durable.Write(filepath.Join(dir, sealedFile), 0o600, func(w io.Writer) error {
-			return seal(w, snap, dir, names, recipient)
-		})
-		for _, name := range names {
-			err = errors.Join(err, os.Remove(filepath.Join(dir, name)))
-		}
-		return err
+		return s.sealRunning(ctx, snap.header(), dir, etcd, recipient)
 	})
 }
 
-func seal(w io.Writer, snap Snapshot, dir string, names []string, to age.Recipient) error {
-	snap.Sealed, snap.Size = false, 0
-	for _, name := range names {
-		info, err := os.Stat(filepath.Join(dir, name))
-		if err != nil {
-			return err
-		}
-		snap.Size += info.Size()
+// Export is like [Store.Seal], but encrypts the snapshot to the recipients, which it maps from their descriptions, and
+// does not store it. The file has no name, so its space is free again once the caller has closed it.
+func (s Store) Export(
+	ctx context.Context, snap Snapshot, to map[string]age.Recipient, etcd func(io.Writer) error,
+) (file *os.File, err error) {
+	var size int64
+	if snap.Kind, size, err = s.statDatastore(); err != nil {
+		return nil, err
 	}
-	head, err := json.Marshal(snap)
-	if err != nil {
-		return err
-	}
-	encrypted, err := age.Encrypt(w, to)
-	if err != nil {
-		return err
-	}
-	// One thread and a small window: memory matters more than speed here.
-	compressed, err := zstd.NewWriter(encrypted,
-		zstd.WithEncoderConcurrency(1), zstd.WithLowerEncoderMem(true), zstd.WithWindowSize(1<<20))
-	if err != nil {
-		return err
-	}
-	archive := tar.NewWriter(compressed)
-	err = archive.WriteHeader(&tar.Header{Name: metadataFile, Mode: 0o600, Size: int64(len(head))})
-	if err == nil {
-		_, err = archive.Write(head)
-	}
-	for _, name := range names {
+	snap.Pinned = true // it evicts no other
+	header := snap.withTimestamp().header()
+	header.Keys = slices.Sorted(maps.Keys(to))
+	err = s.stage(snap, 2*size, func(dir string) error {
+		err := s.sealRunning(ctx, header, dir, etcd, slices.Collect(maps.Values(to))...)
 		if err == nil {
-			err = pack(archive, dir, name)
+			file, err = os.Open(filepath.Join(dir, sealedFile))
 		}
-	}
-	return errors.Join(err, archive.Close(), compressed.Close(), encrypted.Close())
+		return err
+	})
+	return file, err
 }
 
-func pack(archive *tar.Writer, dir, name string) error {
-	info, err := os.Stat(filepath.Join(dir, name))
+func (snap Snapshot) header() archive.Header {
+	return archive.Header{Taken: snap.Taken, Cluster: snap.Cluster, K3s: snap.K3s, Reason: snap.Reason, Kind: string(snap.Kind)}
+}
+
+// sealRunning writes the sealedFile of a running K3s's datastore to dir.
+func (s Store) sealRunning(
+	ctx context.Context, header archive.Header, dir string, etcd func(io.Writer) error, to ...age.Recipient,
+) error {
+	names, err := s.copyRunning(ctx, Kind(header.Kind), dir, etcd)
 	if err != nil {
 		return err
 	}
-	if err := archive.WriteHeader(&tar.Header{Name: name, Mode: 0o600, Size: info.Size()}); err != nil {
-		return err
+	err = durable.Write(filepath.Join(dir, sealedFile), 0o600, func(w io.Writer) error {
+		return archive.Write(w, header, dir, names, to...)
+	})
+	for _, name := range names {
+		err = errors.Join(err, os.Remove(filepath.Join(dir, name)))
 	}
-	return copyTo(filepath.Join(dir, name), archive)
+	return err
 }
 
 // OpenSealed opens a sealed snapshot's file, for another machine's [Store.Receive].
@@ -159,7 +140,7 @@ func (s Store) Receive(snap Snapshot, from io.Reader) (Snapshot, error) {
 }
 
 // Unseal creates an ordinary snapshot from a sealed one, which is kept. The new snapshot's metadata comes from the
-// encrypted archive. The error wraps ErrWrongKey if the key does not match.
+// encrypted archive. The error wraps [archive.ErrWrongKey] if the key does not match.
 func (s Store) Unseal(name, key string) (_ Snapshot, err error) {
 	fail := func(err error) (Snapshot, error) {
 		return Snapshot{}, fmt.Errorf("decrypt snapshot %s: %w", name, err)
@@ -173,51 +154,38 @@ func (s Store) Unseal(name, key string) (_ Snapshot, err error) {
 		return fail(err)
 	}
 	defer file.Close()
-	decrypted, err := age.Decrypt(file, identities...)
-	if none := (*age.NoIdentityMatchError)(nil); errors.As(err, &none) {
-		err = ErrWrongKey
-	}
+	decrypted, err := archive.Decrypt(file, identities...)
 	if err != nil {
 		return fail(err)
 	}
-	expanded, err := zstd.NewReader(decrypted, zstd.WithDecoderConcurrency(1))
+	r, err := archive.NewReader(decrypted)
 	if err != nil {
 		return fail(err)
 	}
-	defer expanded.Close()
-	archive := tar.NewReader(expanded)
-	snap, err := readMetadata(archive)
-	if err != nil {
-		return fail(err)
-	}
-	if before, err := s.findUnsealed(snap); err == nil { // left by an interrupted command
+	defer r.Close()
+	if before, err := s.findUnsealed(r.Header); err == nil { // left by an interrupted command
 		return before, nil
 	}
-	snap.Pinned = true
-	snap, err = s.create(snap, snap.Size, func(dir string) error { return unpack(archive, dir) })
+	snap, err := s.Unpack(r)
 	if err != nil {
 		return fail(err)
 	}
 	return snap, nil
 }
 
-func readMetadata(archive *tar.Reader) (snap Snapshot, err error) {
-	head, err := archive.Next()
-	if err != nil {
-		return snap, err
-	}
-	if head.Name != metadataFile {
-		return snap, fmt.Errorf("unexpected first file %.64q in the archive", head.Name)
-	}
-	text, err := io.ReadAll(io.LimitReader(archive, maxMetadataSize))
-	if err == nil {
-		err = json.Unmarshal(text, &snap)
-	}
-	return snap, err
+// Unpack stores the snapshot in an archive, and pins it. It stores nothing if the archive or the datastore is damaged.
+func (s Store) Unpack(r *archive.Reader) (Snapshot, error) {
+	snap := Snapshot{Taken: r.Taken, Cluster: r.Cluster, K3s: r.K3s, Reason: r.Reason, Kind: Kind(r.Kind), Pinned: true}
+	return s.create(snap, r.Size, func(dir string) error {
+		if err := r.Each(func(name string, content io.Reader) error { return unpackFile(dir, name, content) }); err != nil {
+			return err
+		}
+		return verifyCopy(snap.Kind, dir)
+	})
 }
 
 // findUnsealed returns an existing unsealed copy of a snapshot.
-func (s Store) findUnsealed(of Snapshot) (Snapshot, error) {
+func (s Store) findUnsealed(of archive.Header) (Snapshot, error) {
 	all, err := s.List()
 	for _, snap := range all {
 		sameOrigin := snap.Taken.Equal(of.Taken) && snap.Cluster == of.Cluster && snap.Reason == of.Reason
@@ -228,26 +196,14 @@ func (s Store) findUnsealed(of Snapshot) (Snapshot, error) {
 	return Snapshot{}, errors.Join(err, ErrNotFound)
 }
 
-func unpack(archive *tar.Reader, dir string) error {
-	known := slices.Concat([]string{tokenFile, etcdFile}, datastoreFiles[SQLite])
-	for {
-		head, err := archive.Next()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		if !slices.Contains(known, head.Name) {
-			return fmt.Errorf("unexpected file %.64q in the archive", head.Name)
-		}
-		if err := durable.Write(filepath.Join(dir, head.Name), 0o600, func(w io.Writer) error {
-			_, err := io.Copy(w, archive)
-			return err
-		}); err != nil {
-			return err
-		}
+func unpackFile(dir, name string, content io.Reader) error {
+	if name != tokenFile && name != etcdFile && !slices.Contains(datastoreFiles[SQLite], name) {
+		return fmt.Errorf("unexpected file %.64q in the archive", name)
 	}
+	return durable.Write(filepath.Join(dir, name), 0o600, func(w io.Writer) error {
+		_, err := io.Copy(w, content)
+		return err
+	})
 }
 
 // ServerToken returns the server token stored in a snapshot, or "" if there is none. K3s needs it to decrypt the

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/k3s/snapshot/archive"
 )
 
 // fakeEtcdSnapshot returns a function that writes an etcd snapshot of one page with this text.
@@ -57,7 +59,7 @@ func TestSeal_RoundTripsThroughAnotherMachine(t *testing.T) {
 	require.NoError(t, err)
 	require.False(t, kept.Pinned)
 	_, err = worker.Unseal(kept.Name, sealKey(t))
-	require.ErrorIs(t, err, ErrWrongKey)
+	require.ErrorIs(t, err, archive.ErrWrongKey)
 	_, err = worker.Unseal(kept.Name, "secret")
 	require.ErrorContains(t, err, "invalid key")
 	require.NotContains(t, err.Error(), "secret")
@@ -87,7 +89,7 @@ func TestNewKey_OpensOlderSnapshotsButNotViceVersa(t *testing.T) {
 	require.NoError(t, err)
 
 	_, err = s.Unseal(after.Name, old)
-	require.ErrorIs(t, err, ErrWrongKey)
+	require.ErrorIs(t, err, archive.ErrWrongKey)
 	for _, snap := range []Snapshot{before, after} {
 		_, err = s.Unseal(snap.Name, current)
 		require.NoError(t, err)

@@ -169,52 +169,58 @@ func (s Store) Save(ctx context.Context, snap Snapshot, etcd func(io.Writer) err
 }
 
 // create stores a snapshot of about size bytes, which fill writes to an empty directory, and then prunes old snapshots.
-func (s Store) create(snap Snapshot, size int64, fill func(dir string) error) (_ Snapshot, err error) {
+func (s Store) create(snap Snapshot, size int64, fill func(dir string) error) (Snapshot, error) {
 	snap = snap.withTimestamp()
-	fail := func(err error) (Snapshot, error) { return Snapshot{}, fmt.Errorf("take a snapshot: %w", err) }
+	err := s.stage(snap, size, func(dir string) (err error) {
+		if err := fill(dir); err != nil {
+			return err
+		}
+		if snap.Size, err = dirSize(dir); err != nil {
+			return err
+		}
+		snap.Name = s.uniqueName(snap.Taken)
+		if err := durable.WriteJSON(filepath.Join(dir, metadataFile), snap); err != nil {
+			return err
+		}
+		if err := errors.Join(durable.Sync(dir), durable.Rename(dir, s.dir(snap.Name))); err != nil {
+			return err
+		}
+		return s.prune(snap)
+	})
+	if err != nil {
+		return Snapshot{}, fmt.Errorf("take a snapshot: %w", err)
+	}
+	return snap, nil
+}
+
+// stage calls use with an empty directory that has space for size bytes of snap, and then removes what is left of it.
+func (s Store) stage(snap Snapshot, size int64, use func(dir string) error) error {
 	if err := os.MkdirAll(s.Root+Dir, 0o700); err != nil {
-		return fail(err)
+		return err
 	}
 	done, err := s.lock()
 	if err != nil {
-		return fail(err)
+		return err
 	}
 	defer done()
 	left, err := filepath.Glob(s.dir(partialPrefix + "*")) // left by a power cut or a crash
 	if err != nil {
-		return fail(err)
+		return err
 	}
 	for _, dir := range left {
 		if err := os.RemoveAll(dir); err != nil {
-			return fail(err)
+			return err
 		}
 	}
 	if err := s.ensureSpace(size, snap.Sealed, !snap.Pinned); err != nil {
-		return fail(err)
+		return err
 	}
 	dir, err := os.MkdirTemp(s.Root+Dir, partialPrefix)
 	if err != nil {
-		return fail(err)
+		return err
 	}
-	defer func() {
-		if err != nil {
-			_ = os.RemoveAll(dir) // on failure, the next snapshot removes it
-		}
-	}()
-	if err := fill(dir); err != nil {
-		return fail(err)
-	}
-	if snap.Size, err = dirSize(dir); err != nil {
-		return fail(err)
-	}
-	snap.Name = s.uniqueName(snap.Taken)
-	if err := durable.WriteJSON(filepath.Join(dir, metadataFile), snap); err != nil {
-		return fail(err)
-	}
-	if err := errors.Join(durable.Sync(dir), durable.Rename(dir, s.dir(snap.Name))); err != nil {
-		return fail(err)
-	}
-	return snap, s.prune(snap)
+	defer func() { _ = os.RemoveAll(dir) }() // on failure, the next snapshot removes it
+	return use(dir)
 }
 
 // withTimestamp sets Taken to now if it is unset, and normalises it to whole seconds in UTC.

@@ -19,6 +19,7 @@ import (
 	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/snapshot"
+	"github.com/muster-edge/muster/k3s/snapshot/archive"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
@@ -181,7 +182,7 @@ func TestDatastoreBackup_IsUnreadableForFormerAdmin(t *testing.T) {
 			require.Empty(t, readableByBob())
 			after := backUp()
 			_, err := c.Snapshots.Unseal(after, oldKey)
-			require.ErrorIs(t, err, snapshot.ErrWrongKey)
+			require.ErrorIs(t, err, archive.ErrWrongKey)
 
 			newKey, err := c.Secrets.SnapshotKey(now.View)
 			require.NoError(t, err)

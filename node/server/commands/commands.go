@@ -116,6 +116,7 @@ func Handlers(open func() (*Commands, error)) []api.Handler {
 		api.WithoutTimeout(handle(open, api.ChangeRollout, (*Commands).ChangeRollout)),
 		handle(open, api.GetSnapshots, (*Commands).Snapshots),
 		handle(open, api.TakeSnapshot, (*Commands).TakeSnapshot),
+		api.WithoutTimeout(handle(open, api.ExportSnapshot, (*Commands).ExportSnapshot)),
 		handle(open, api.GetSnapshotKey, (*Commands).SnapshotKey),
 		handle(open, api.GetRecoveryKey, (*Commands).RecoveryKey),
 		handle(open, api.RemoveSnapshot, (*Commands).RemoveSnapshot),

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/k3s/snapshot"
+	"github.com/muster-edge/muster/k3s/snapshot/archive"
 	"github.com/muster-edge/muster/node/controller/recovery"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
@@ -100,7 +101,7 @@ func (c *Commands) restoreFromBackup(ctx context.Context, backup *heldBackup, re
 		return resp, nil
 	}
 	opened, err := snapshotStore.Unseal(backup.snapshot.Name, req.Key)
-	if errors.Is(err, snapshot.ErrWrongKey) {
+	if errors.Is(err, archive.ErrWrongKey) {
 		err = fmt.Errorf("%w: %w", api.ErrRefused, err)
 	}
 	if err != nil {
