@@ -76,6 +76,8 @@ type Distro interface {
 	TakeSnapshot(ctx context.Context, snap snapshot.Snapshot) (snapshot.Snapshot, error)
 	// Restore stops a server, takes a snapshot of its datastore, and replaces the datastore with the named snapshot.
 	// The server is then the only member of its etcd, and stays stopped. Restore can be repeated after a power cut.
+	// For a snapshot of another cluster, it also wipes the node like one that rejoins, and spec must have that
+	// cluster's server token.
 	Restore(ctx context.Context, spec Spec, name string) error
 	// CommitUpgrade marks the running K3s version as permanent. Its datastore changes are no longer rolled back
 	// automatically.

@@ -53,6 +53,9 @@ func (d *Driver) Restore(ctx context.Context, spec Spec, name string) error {
 	if err := d.rollback.snapshotBeforeRestore(snap); err != nil {
 		return fmt.Errorf("restore snapshot %s: %w", name, err)
 	}
+	if err := d.wipeOtherCluster(ctx, snap); err != nil {
+		return fmt.Errorf("restore snapshot %s: %w", name, err)
+	}
 	if snap.Kind == snapshot.SQLite {
 		err = d.restoreSQLite(snap)
 	} else {
@@ -71,6 +74,25 @@ func (d *Driver) Restore(ctx context.Context, spec Spec, name string) error {
 		meta = datastoreMeta{K3s: version, RollbackSnapshot: snap.Name} // the snapshot already predates this version's changes
 	}
 	return d.rollback.writeMeta(meta)
+}
+
+// wipeOtherCluster makes the machine a new host for a snapshot that is not from the cluster on its disk. K3s then needs
+// only the token to take the CAs and keys from the datastore (docs.k3s.io/cli/etcd-snapshot, "Restoring to new hosts").
+// Otherwise it would refuse to start on SQLite, because the files on disk are newer. Local volumes stay.
+func (d *Driver) wipeOtherCluster(ctx context.Context, snap snapshot.Snapshot) error {
+	own, _ := caHash(d.opts.Root + upstream.ServerCA)
+	// An interrupted wipe has removed the datastore before the CA.
+	hasLostOnlyCA := own == "" && hasDatastore(d.opts.Root)
+	if snap.Cluster == "" || snap.Cluster == own || hasLostOnlyCA {
+		return nil
+	}
+	if err := d.machine().KillAll(ctx, d.opts.Log); err != nil {
+		return err
+	}
+	if _, err := wipe(d.opts.Root, true, time.Now()); err != nil {
+		return err
+	}
+	return d.rollback.writeMeta(datastoreMeta{Restoring: snap.Name})
 }
 
 // restoreSQLite puts a snapshot's database in place. K3s refuses to start if the encryption key files are newer than

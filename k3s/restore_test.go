@@ -90,3 +90,31 @@ func TestDriver_RefusesK3sUpgradeWithoutSnapshot(t *testing.T) {
 	m.write(metaFile, `{"k3s":"v1.36.3+k3s1"}`)
 	require.ErrorIs(t, m.driver().Apply(t.Context(), alone), ErrNoRollbackSnapshot)
 }
+
+func TestDriver_RestoreWipesOnlyAnotherClustersCredentials(t *testing.T) {
+	m := newMachine(t)
+	m.setVersion("v1.36.3+k3s1")
+	volume := upstream.StorageDir + "/pvc-1_shop_db/data"
+	for _, path := range []string{upstream.EncryptionConfig, upstream.NodePassword, volume} {
+		m.write(path, "text")
+	}
+	spec := m.lastServer()
+	m.write(upstream.EtcdDir+"/member/snap/db", strings.Repeat("x", 4096))
+	d, store := m.driver(), snapshot.Store{Root: m.root}
+	own, err := d.TakeSnapshot(t.Context(), snapshot.Snapshot{Pinned: true})
+	require.NoError(t, err)
+	require.NotEmpty(t, own.Cluster)
+	other, err := store.SaveOffline(snapshot.Snapshot{Cluster: "c0ffee", Pinned: true})
+	require.NoError(t, err)
+
+	require.NoError(t, d.Restore(t.Context(), spec, own.Name))
+	require.FileExists(t, m.path(upstream.EncryptionConfig))
+	for range 2 { // repeated, as after a power cut
+		require.NoError(t, d.Restore(t.Context(), spec, other.Name))
+	}
+	for _, path := range []string{upstream.ServerCA, upstream.EncryptionConfig, upstream.NodePassword} {
+		require.NoFileExists(t, m.path(path))
+	}
+	require.FileExists(t, m.path(volume))
+	require.Len(t, m.snapshots(), 4, "each restore has saved the datastore that it replaced")
+}

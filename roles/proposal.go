@@ -130,6 +130,9 @@ func (p Proposal) authorize(by proposer, key string, old, next Entry) error {
 	case byAnyMember:
 		return nil
 	case byInitNode:
+		if p.isFromMaster() && p.writesKey(KeyRestore) {
+			return nil
+		}
 		var epoch Epoch
 		if old.Index == 0 || json.Unmarshal(old.Value, &epoch) != nil || epoch.Init != p.Author {
 			return fmt.Errorf("only the coordinator, or the node that initialises the cluster, may change %q", key)

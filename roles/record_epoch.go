@@ -18,7 +18,21 @@ type Epoch struct {
 	CAHash string `json:"ca_hash,omitempty"`
 	// Formed is set once all masters were Ready together. Only a ledger recovery, which leaves one master, clears it.
 	Formed bool `json:"formed,omitempty"`
+	// Restore is the Restore.N that began the epoch with another cluster's snapshot, or 0.
+	Restore int64 `json:"restore,omitempty"`
 }
+
+// After returns the epoch that follows e once r, the restore of another cluster, is serving. The masters keep their
+// roles, so Init stays.
+func (e Epoch) After(r Restore) Epoch {
+	e.N++
+	e.CAHash = r.CAHash
+	e.Restore = r.N
+	return e
+}
+
+// IsRestored reports whether the epoch began with another cluster's snapshot. e may be nil.
+func (e *Epoch) IsRestored() bool { return e != nil && e.Restore != 0 }
 
 var caHashPattern = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
@@ -29,6 +43,13 @@ func checkEpoch(c change[Epoch]) error {
 		return fmt.Errorf("the epoch's init node %q is not a peer ID", string(next.Init))
 	}
 	switch {
+	case next.Restore != old.Restore: // checkRestore authorises the author
+		r, _, err := Read[Restore](c.After, KeyRestore)
+		beginsServing := err == nil && c.writesKey(KeyRestore) && r.Value.Step == RestoreServing
+		if !beginsServing || r.Value.CAHash == "" || next != old.After(r.Value) {
+			return errors.New("a restored epoch can begin only when the restore of another cluster starts serving")
+		}
+		return nil
 	case next.N == old.N+1:
 		switch {
 		case !c.isFromCoordinator():

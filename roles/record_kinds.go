@@ -91,7 +91,7 @@ const (
 	byCoordinatorOrOwner                  // the coordinator; the node that the key names, once the record exists
 	byCoordinatorOrMaster                 // the coordinator or a master: secrets that all masters hold
 	byRequester                           // the coordinator, a master, or the node that the key names
-	byInitNode                            // the coordinator; the init node for its CA hash (see checkEpoch)
+	byInitNode                            // the coordinator; the init node for its CA hash; a restoring master (see checkEpoch)
 	byAnyMember                           // any member, as limited by checkRollout
 	byOwner                               // only the node that the key names
 )

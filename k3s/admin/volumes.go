@@ -153,9 +153,30 @@ func onlyNode(selector corev1.NodeSelector) string {
 // MarkVolumesLost ties the local volumes of a departing node to its ID, so that they are not attributed to the next
 // node with its name. Like [Cluster.DeleteNode], it calls confirm between reading and writing.
 func (c *Cluster) MarkVolumesLost(ctx context.Context, name, id string, confirm func(context.Context) error) error {
+	return c.markVolumes(ctx, id, confirm, func(v LocalVolume) bool { return v.Node == name && v.LostWith == "" })
+}
+
+// MarkAllVolumesLost is like [Cluster.MarkVolumesLost] for a cluster that has lost all its nodes. It replaces earlier
+// marks, whose IDs belong to another site.
+func (c *Cluster) MarkAllVolumesLost(ctx context.Context, id string, confirm func(context.Context) error) error {
+	return c.markVolumes(ctx, id, confirm, func(v LocalVolume) bool { return v.LostWith != id })
+}
+
+// UnmarkOwnVolumes removes the mark from the lost volumes that this node, which is called name, has on its disk.
+func (c *Cluster) UnmarkOwnVolumes(ctx context.Context, name string) error {
+	present := k3s.Volumes(c.Root)
+	return c.markVolumes(ctx, nil, func(context.Context) error { return nil }, func(v LocalVolume) bool {
+		return v.LostWith != "" && v.Node == name && present[v.name] != ""
+	})
+}
+
+// markVolumes sets lostWithAnnotation on the selected volumes. id is a string, or nil to remove the annotation.
+func (c *Cluster) markVolumes(
+	ctx context.Context, id any, confirm func(context.Context) error, selects func(LocalVolume) bool,
+) error {
 	err := c.withClient(k3s.Server, func(client apiClient) error {
 		all, err := client.localVolumes(ctx)
-		all = slices.DeleteFunc(all, func(v LocalVolume) bool { return v.Node != name || v.LostWith != "" })
+		all = slices.DeleteFunc(all, func(v LocalVolume) bool { return !selects(v) })
 		if err != nil || len(all) == 0 {
 			return err
 		}
@@ -170,7 +191,7 @@ func (c *Cluster) MarkVolumesLost(ctx context.Context, name, id string, confirm 
 		return nil
 	})
 	if err != nil {
-		return fmt.Errorf("mark the volumes of Node %s as lost: %w", name, err)
+		return fmt.Errorf("record which local volumes are lost: %w", err)
 	}
 	return nil
 }

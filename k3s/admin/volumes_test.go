@@ -196,3 +196,16 @@ func TestBindings_NamesVolumesAndCSIDrivers(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, map[string]string{"n1": "the local volume pv-db", "n3": "the CSI driver driver.longhorn.io"}, bound)
 }
+
+func TestUnmarkOwnVolumes_NeedsTheNameAndTheFiles(t *testing.T) {
+	f, c := newFakeStorage(t)
+	mark := `"annotations": {"` + lostWithAnnotation + `": "A"},`
+	f.putVolume("adopted", mark, hostnameKey, "n1")
+	f.putVolume("missing", mark, hostnameKey, "n1")
+	f.putVolume("renamed", mark, hostnameKey, "n2")
+	for _, claim := range []string{"adopted", "renamed"} {
+		require.NoError(t, os.MkdirAll(c.Root+upstream.StorageDir+"/pv-"+claim+"_shop_"+claim, 0o700))
+	}
+	require.NoError(t, c.UnmarkOwnVolumes(t.Context(), "n1"))
+	require.Equal(t, []string{`pv-adopted {"metadata":{"annotations":{"` + lostWithAnnotation + `":null},"uid":"pv"}}`}, f.writes)
+}

@@ -11,7 +11,9 @@ func (p *planner) planRestore() bool {
 	switch {
 	case !r.InProgress():
 		return false
-	case r.Step == roles.RestoreCancelling, r.Step == roles.RestoreServing && p.IsAlive(r.Node): // an unreachable source may be lost
+	case !r.IsCancellable(): // it is being cancelled, or the other masters have lost their data to a new epoch
+		p.decide(roles.FinishRestore{N: r.N})
+	case r.Step == roles.RestoreServing && p.IsAlive(r.Node): // an unreachable source may be lost
 		p.decide(roles.FinishRestore{N: r.N})
 	case p.IsAlive(r.Node):
 		p.wait("", condition.ClusterRestoring.New("snapshot", r.Snapshot, "master", r.Node))

@@ -77,7 +77,10 @@ func ownsCluster(s *site.Snapshot) bool {
 // VolumeMonitor reports, on masters, the local volumes of nodes that are offline or have left the site. It follows
 // volumes instead of pods, so a condition lasts until the node returns or the volumes are deleted.
 type VolumeMonitor struct {
-	Cluster VolumeLister
+	Cluster interface {
+		VolumeLister
+		UnmarkOwnVolumes(ctx context.Context, name string) error
+	}
 
 	checks recheck
 	// claims is the last successful listing, and err the error of the last attempt.
@@ -106,7 +109,7 @@ func (m *VolumeMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (result
 		return result, nil
 	}
 	if m.checks.isDue(s, maxVolumeCheckInterval) {
-		claims, err := ClaimsByNode(ctx, s, m.Cluster)
+		claims, err := m.list(ctx, s)
 		if m.err = err; err == nil {
 			m.claims = claims
 		}
@@ -133,6 +136,19 @@ func (m *VolumeMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (result
 		}
 	}
 	return result, nil
+}
+
+// list returns the claims by node. The restore of another cluster marks every volume as lost, so it first clears those
+// that this master has on a data disk of that cluster.
+func (m *VolumeMonitor) list(ctx context.Context, s *site.Snapshot) (map[roles.NodeID][]roles.Claim, error) {
+	if s.State.Epoch.IsRestored() && ownsCluster(s) {
+		ctx, cancel := context.WithTimeout(ctx, VolumeListTimeout)
+		defer cancel()
+		if err := m.Cluster.UnmarkOwnVolumes(ctx, s.State.Names[s.Self]); err != nil {
+			return nil, err
+		}
+	}
+	return ClaimsByNode(ctx, s, m.Cluster)
 }
 
 // UnknownVolumes returns the condition of an offline node whose volumes cannot be listed, if it has reported any.

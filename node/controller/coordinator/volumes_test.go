@@ -28,6 +28,8 @@ func (f *fakeVolumes) LocalVolumes(context.Context) ([]admin.LocalVolume, error)
 	return f.volumes, f.err
 }
 
+func (f *fakeVolumes) UnmarkOwnVolumes(context.Context, string) error { return nil }
+
 func (f *fakeVolumes) DeleteVolumes(context.Context, []admin.Claim) (bool, error) {
 	f.deletions++
 	return f.deletions > 1, nil

@@ -132,7 +132,11 @@ func nextAction(s dataState) action {
 //   - a server's data from before a ledger recovery that did not keep this node
 //   - data from before this node was replaced or promoted
 func (s dataState) wipeIfSuperseded() action {
-	must, cause := roles.MustWipe(s.state, s.self, s.marker.Data())
+	data, isRestored := s.marker.Data(), s.state.Epoch.IsRestored()
+	if isRestored && s.marker.Restored == s.state.Epoch.Restore { // the epoch began with this data
+		data.Epoch = s.state.Epoch.N
+	}
+	must, cause := roles.MustWipe(s.state, s.self, data)
 	reason := cause.String()
 	if kind, msg := actionAfterRecovery(s.marker, s.recoveries, string(s.self)); !must && kind == actionWipe {
 		must, reason = true, msg
@@ -145,9 +149,12 @@ func (s dataState) wipeIfSuperseded() action {
 	if s.state.Epoch != nil && s.state.Roles[s.self] != roles.None && !s.removed {
 		after.Epoch = s.state.Epoch.N
 	}
-	returns := s.state.Epoch != nil && s.state.Epoch.N == s.marker.Epoch && !s.removed
+	// A restored cluster may expect the volumes on an adopted data disk.
+	isSameCluster := s.state.Epoch != nil && s.state.Epoch.N == s.marker.Epoch
+	returns := (isSameCluster || isRestored) && !s.removed
 	// A server has drained before it was stopped, or has been removed from etcd and must not run any longer.
-	drains := returns && !s.marker.Server && s.isWorking()
+	hasNode := isSameCluster && !s.removed
+	drains := hasNode && !s.marker.Server && s.isWorking()
 	return action{kind: actionWipe, reason: reason, marker: after, rejoins: returns, drains: drains}
 }
 
@@ -187,7 +194,7 @@ func (s dataState) restoreIfRequested() action {
 	case last.Step == roles.RestoreDone && s.k3s.Running:
 		// Restart K3s, because its watches may have seen revisions that the snapshot lacks. See actionAfterRecovery.
 		return action{kind: actionRestart, marker: after, reason: "the cluster was restored from a snapshot"}
-	case last.Node != s.self || last.Step != roles.RestoreStarted:
+	case !last.IsStartedOn(s.self):
 		return action{}
 	case len(s.runningMasters) > 0:
 		masters := condition.IDs(s.runningMasters)

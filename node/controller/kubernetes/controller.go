@@ -315,7 +315,9 @@ func (c *Controller) start(
 		spec.HasTiebreaker = s.State.TiebreakerVotes() > 0
 		spec.TokenEpoch = roles.EnrolmentEpoch(s.View)
 		// A revocation replaces the agent token. A recovery of the ledger can replace it, or return to an earlier one.
-		spec.AgentTokenReplaced = spec.TokenEpoch > 0 || marker.Generation > 0
+		// Another cluster's snapshot has that cluster's.
+		isFromOtherSite := s.State.Epoch.IsRestored() || spec.CAHash != s.State.CAHash()
+		spec.AgentTokenReplaced = spec.TokenEpoch > 0 || marker.Generation > 0 || isFromOtherSite
 	}
 	var incomplete error // returned last, because it blocks nothing else
 	if err := c.Stages.AroundK3sStart(ctx, role, func() error {
@@ -380,7 +382,12 @@ func (c *Controller) spec(ctx context.Context, s *site.Snapshot) (k3s.Spec, cond
 	}
 	spec, reason := in.spec()
 	spec.Mirror = bundles.MirrorURL(s.RolloutState)
-	return spec, reason, nil
+	// The ledger keeps the site's CA and token until the restore serves, so that it can be cancelled.
+	if r := s.State.Restore; r.IsStartedOn(s.Self) && r.CAHash != "" {
+		spec.CAHash = r.CAHash
+		spec.ServerToken, err = snapshot.Store{}.ServerToken(snapshot.Snapshot{Name: r.Snapshot})
+	}
+	return spec, reason, err
 }
 
 // coordinator returns the ID of the coordinator, or "" while none is elected.

@@ -2,13 +2,17 @@ package kubernetes
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/snapshot"
 	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
@@ -24,21 +28,24 @@ type Restore struct {
 	Distro   interface {
 		State() k3s.State
 		CommitUpgrade() error
+		Sync() error
 	}
-	Image interface {
+	Snapshots snapshot.Store
+	Image     interface {
 		// HasPassed reports whether the running OS image has passed its boot assessment.
 		HasPassed() bool
 	}
-	// Cluster deletes the snapshot's stale Nodes and node passwords.
-	Cluster NodeDeleter
+	Cluster RestoredCluster
 
 	downgradedSince time.Time // since when K3s has been older than its datastore and not serving
 }
 
-// NodeDeleter deletes Nodes and node passwords from a cluster.
-type NodeDeleter interface {
+// RestoredCluster removes what a snapshot says about former nodes. *admin.Cluster implements it.
+type RestoredCluster interface {
+	NodeNames(context.Context) ([]string, error)
 	DeleteNode(ctx context.Context, name string, precondition func(context.Context) error) error
 	DeleteNodePassword(ctx context.Context, name string) error
+	MarkAllVolumesLost(ctx context.Context, id string, precondition func(context.Context) error) error
 }
 
 // K3s is presumed unable to read a newer version's datastore if it has crash-looped for crashLoopTimeout, or run
@@ -63,23 +70,81 @@ func (r *Restore) Reconcile(ctx context.Context, s *site.Snapshot) (result contr
 	if err != nil {
 		return result, err
 	}
-	restoredHere := last.Node == s.Self && last.Step == roles.RestoreStarted && marker.Restored == last.N
+	restoredHere := last.IsStartedOn(s.Self) && marker.Restored == last.N
 	if !restoredHere || !r.Distro.State().Serving {
 		return result, nil
 	}
 	if err := r.deleteStaleNodes(ctx, s); err != nil {
 		return result, err
 	}
+	var txn decisions.Txn
+	if last.CAHash != "" {
+		if txn, err = r.adoptCluster(ctx, s); err != nil {
+			return result, err
+		}
+	}
 	record, _, err := roles.Read[roles.Restore](s.View, roles.KeyRestore)
 	if err != nil {
 		return result, err
 	}
 	record.Value.Step = roles.RestoreServing
-	if committed, err := site.Commit(ctx, r.Ledger, roles.KeyRestore, record, decisions.Txn{}); err != nil || !committed {
+	if committed, err := site.Commit(ctx, r.Ledger, roles.KeyRestore, record, txn); err != nil || !committed {
 		return result, err
 	}
 	site.LogDecisions(r.Log, r.Event, "restore", "the cluster was restored from snapshot "+last.Snapshot)
 	return result, nil
+}
+
+// adoptCluster removes the former nodes from another cluster's data, and returns the transaction that makes it the
+// site's cluster. It keeps this master's Node, because K3s would remove its etcd member too.
+func (r *Restore) adoptCluster(ctx context.Context, s *site.Snapshot) (txn decisions.Txn, err error) {
+	last := *s.State.Restore
+	if r.Distro.State().CAHash != last.CAHash {
+		return txn, fmt.Errorf("restore snapshot %s: K3s does not serve its CA", last.Snapshot)
+	}
+	names, err := r.Cluster.NodeNames(ctx)
+	precondition := site.UnchangedCheck(r.Replica, s.View, roles.KeyRestore)
+	for _, name := range names {
+		if name != s.State.Names[s.Self] {
+			err = errors.Join(err, r.Cluster.DeleteNode(ctx, name, precondition))
+		}
+	}
+	if err != nil {
+		return txn, err
+	}
+	if err := r.Cluster.MarkAllVolumesLost(ctx, string(last.FormerNodes), precondition); err != nil {
+		return txn, err
+	}
+	if err := r.Distro.Sync(); err != nil {
+		return txn, err // the site is about to depend on this disk
+	}
+	return r.nextEpoch(s)
+}
+
+// nextEpoch returns the transaction that commits the epoch and the server token of the restored cluster.
+func (r *Restore) nextEpoch(s *site.Snapshot) (txn decisions.Txn, err error) {
+	epoch, _, err := roles.Read[roles.Epoch](s.View, roles.KeyEpoch)
+	if err != nil {
+		return txn, err
+	}
+	epoch.Value = epoch.Value.After(*s.State.Restore)
+	value, err := epoch.Encode()
+	if err != nil {
+		return txn, err
+	}
+	txn = txn.If(roles.KeyEpoch, epoch.Index).Set(roles.KeyEpoch, value)
+	for _, part := range s.View.List(roles.SecretKey(roles.SecretKubeconfig)) { // publishCluster creates it again
+		txn = txn.Delete(part.Key)
+	}
+	token, err := r.Snapshots.ServerToken(snapshot.Snapshot{Name: s.State.Restore.Snapshot})
+	if err != nil || token == "" {
+		return txn, errors.Join(err, fmt.Errorf("snapshot %s lacks K3s's token", s.State.Restore.Snapshot))
+	}
+	masters, err := site.PeersOf(s.State.Masters())
+	if err != nil {
+		return txn, err
+	}
+	return member.AddSecret(s.View, txn, roles.SecretServerToken, []byte(token), masters)
 }
 
 // deleteStaleNodes deletes the Nodes that have left the site since the snapshot was taken, or that may have been

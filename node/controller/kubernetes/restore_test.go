@@ -2,6 +2,7 @@ package kubernetes
 
 import (
 	"context"
+	"os"
 	"testing"
 	"time"
 
@@ -9,14 +10,28 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/snapshot"
 	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 )
 
-// fakeNodeDeleter records the deleted Nodes and node passwords.
-type fakeNodeDeleter struct{ deleted, passwords []string }
+// fakeNodeDeleter records the deleted Nodes and node passwords, and the ID with which all volumes are lost.
+type fakeNodeDeleter struct {
+	deleted, passwords []string
+	lostWith           string
+}
+
+func (c *fakeNodeDeleter) NodeNames(context.Context) ([]string, error) {
+	return []string{"box", "former"}, nil
+}
+
+func (c *fakeNodeDeleter) MarkAllVolumesLost(_ context.Context, id string, _ func(context.Context) error) error {
+	c.lostWith = id
+	return nil
+}
 
 func (c *fakeNodeDeleter) DeleteNode(_ context.Context, name string, _ func(context.Context) error) error {
 	c.deleted = append(c.deleted, name)
@@ -91,4 +106,39 @@ func TestRestore_RestoresSnapshotAfterK3sDowngrade(t *testing.T) {
 	require.Equal(t, []string{"thief"}, cluster.deleted, "who left since is in the snapshot")
 	require.Equal(t, []string{"box"}, cluster.passwords)
 	require.Equal(t, roles.RestoreServing, b.Snapshot().State.Restore.Step)
+}
+
+func TestRestore_AdoptsAnotherClusterOnceItServes(t *testing.T) {
+	b, r, d, cluster := newRestoreFixture(t)
+	r.Snapshots.Root = t.TempDir()
+	dir := r.Snapshots.Root + snapshot.Dir + "/file"
+	require.NoError(t, os.MkdirAll(dir, 0o700))
+	require.NoError(t, os.WriteFile(dir+"/token", []byte("K10c0ffee::server:secret\n"), 0o600))
+	restore := roles.Restore{N: 7, Node: b.Self, Snapshot: "file", Step: roles.RestoreStarted, CAHash: "c0ffee", FormerNodes: "old"}
+	_, err := b.Ledger.Propose(t.Context(), decisions.Txn{}.Set(roles.KeyRestore, sitetest.Record(t, roles.KeyRestore, 0, restore).Value))
+	require.NoError(t, err)
+	restored := DataMarker{Epoch: 1, Server: true, Restored: 7}
+	require.NoError(t, WriteDataMarker(d.markerPath(), restored))
+
+	b.k3s.state.CAHash = "another"
+	_, err = r.Reconcile(t.Context(), b.Snapshot())
+	require.Error(t, err)
+	require.True(t, b.Snapshot().State.Restore.IsCancellable())
+
+	b.k3s.state.CAHash = "c0ffee"
+	_, err = r.Reconcile(t.Context(), b.Snapshot())
+	require.NoError(t, err)
+	now := b.Snapshot()
+	require.Equal(t, roles.Epoch{N: 2, Init: b.Self, CAHash: "c0ffee", Restore: 7}, *now.State.Epoch)
+	token, err := (&member.Secrets{Identity: b.Identity}).Open(now.View, roles.SecretServerToken)
+	require.NoError(t, err)
+	require.Equal(t, "secret", token)
+	require.Contains(t, cluster.deleted, "former")
+	require.NotContains(t, cluster.deleted, "box")
+	require.Equal(t, "old", cluster.lostWith)
+
+	require.Zero(t, dataState{self: b.Self, state: now.State, marker: restored}.wipeIfSuperseded())
+	other := dataState{self: b.Self, state: now.State, marker: DataMarker{Epoch: 1}}.wipeIfSuperseded()
+	require.Equal(t, actionWipe, other.kind)
+	require.True(t, other.rejoins, "the volumes of an adopted data disk stay")
 }
