@@ -27,6 +27,7 @@ func TestRequiredLevel_MatchesTheAgentsRoute(t *testing.T) {
 		"DELETE /v1/snapshots/..%2Fdns%2Fx": roles.LevelAdmin, // one path element, not a traversal to a less privileged route
 		"DELETE /v1/dns/..%2Fsnapshots%2Fx": roles.LevelOperator,
 		"POST /v1/snapshots/export":         roles.LevelAdmin,
+		"POST /v1/snapshots/import":         roles.LevelAdmin,
 		"POST /v1/site/abandon":             "",
 		"POST /v1/ledger/recover":           "",
 		"DELETE /v1/status":                 "",

@@ -40,6 +40,7 @@ var auditActions = map[string]string{
 	ShutDown.Route:         "shut down",
 	TakeSnapshot.Route:     "take snapshot",
 	ExportSnapshot.Route:   "export snapshot",
+	ImportSnapshot.Route:   "import snapshot",
 	SetOutOfService.Route:  "mark node out of service",
 	ChangeRollout.Route:    "change rollout",
 	UploadImage.Route:      "upload image",

@@ -17,7 +17,7 @@ func TestBaseline_FormatsAreCompatible(t *testing.T) {
 		ChangeConfig, GetToken, RotateToken, Revoke, ApproveNode, ConfirmRecovery, MergeSite, RestoreSnapshot,
 		GetSnapshotKey, RemoveSnapshot, GetRecoveryKey, AddUser, RemoveUser, GetAudit, RotateTokenOnce, GetRescue,
 		GetSSHHostKeys, GetJournal, GetKubeconfig, RecoverLedger, FollowRecovery, AbandonSite, SetFleet, GetTPMEventLog,
-		GetStepOutput, UploadImage, ShutDown, ExportSnapshot,
+		GetStepOutput, UploadImage, ShutDown, ExportSnapshot, ImportSnapshot,
 	}
 	require.Len(t, endpoints, len(routes), "list every endpoint")
 	for _, e := range endpoints {

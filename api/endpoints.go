@@ -20,7 +20,8 @@ type Endpoint[Req, Resp any] struct {
 // Empty is a request without parameters (pass nil), or a response without a result.
 type Empty = *struct{}
 
-// Upload is a request whose body is a file of Size bytes instead of JSON. [MaxRequestSize] does not apply to it.
+// Upload is a request whose body is a file instead of JSON. Size is in bytes, or -1 if unknown. [MaxRequestSize] does
+// not apply to it.
 type Upload struct {
 	io.Reader
 	Size int64
@@ -80,6 +81,8 @@ var (
 	// ExportSnapshot takes a snapshot, and returns it encrypted to the admins' keys and the configuration's SSH keys, in
 	// the format of package k3s/snapshot/archive.
 	ExportSnapshot = auditedEndpoint[Empty, Download]("POST /v1/snapshots/export", roles.LevelAdmin)
+	// ImportSnapshot stores such a snapshot on a master, for [RestoreSnapshot]. The caller decrypts it.
+	ImportSnapshot = auditedEndpoint[Upload, Snapshot]("POST /v1/snapshots/import", roles.LevelAdmin)
 
 	GetToken        = auditedEndpoint[Empty, string]("GET /v1/token", roles.LevelAdmin)
 	RotateToken     = auditedEndpoint[Empty, string]("POST /v1/token", roles.LevelAdmin)

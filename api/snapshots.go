@@ -20,6 +20,8 @@ type Snapshot struct {
 	// K3s is the version that wrote the data, or "" if unknown.
 	K3s    string `json:"k3s"`
 	Reason string `json:"reason"`
+	// Cluster is the SHA-256 of the cluster's CA in hex, or "" if unknown.
+	Cluster string `json:"cluster"`
 	// Keep exempts the snapshot from automatic pruning.
 	Keep bool `json:"keep"`
 	// Sealed means that the snapshot is encrypted with the site's snapshot key.
@@ -34,6 +36,8 @@ type Snapshot struct {
 type RestoreRequest struct {
 	// Snapshot is a snapshot's name, or the path of a file created by K3s or etcdctl.
 	Snapshot string `json:"snapshot"`
+	// File asks for the plan for a snapshot that [ImportSnapshot] has yet to store. It excludes Confirm.
+	File *Snapshot `json:"file,omitempty"`
 	// Key decrypts a sealed snapshot. A master already has it.
 	Key string `json:"key,omitempty"`
 	// Confirm starts the restore; without it, the request is a dry run. Cancel aborts the restore in progress.
@@ -50,6 +54,8 @@ type Restore struct {
 	Node string `json:"node"`
 	// Locked means that nothing was done because the site's snapshot key is required.
 	Locked bool `json:"locked,omitempty"`
+	// OtherCluster means that the snapshot is from another cluster, whose CA replaces that of the site's.
+	OtherCluster bool `json:"other_cluster,omitempty"`
 	// Effects describe the consequences of the restore.
 	Effects []string `json:"effects"`
 	// Step is empty if no restore was requested.
@@ -126,6 +132,9 @@ func WriteRestore(w io.Writer, r Restore) error {
 			"Run `muster snapshot list` on a master to find it.", r.Node)
 	default:
 		b.line("Restoring the cluster from snapshot %s on %s. Run `muster why` to see the progress.", r.Snapshot, r.Node)
+	}
+	if r.OtherCluster && r.Step == roles.RestoreDone {
+		b.line("The cluster has another CA now. Run `muster login` with the site's file on each computer that uses kubectl.")
 	}
 	if r.NodeID != "" {
 		b.line("The snapshot key was replaced. Save the output of `muster snapshot key` again.")

@@ -59,14 +59,15 @@ the new snapshot has been verified, and only if it is from the same cluster.`,
 
 // savedFile is the output of `muster snapshot create --out FILE -o json`.
 type savedFile struct {
-	archive.Header
+	api.Snapshot
 
-	Path string `json:"path"`
+	// Keys describe the keys that open the file.
+	Keys []string `json:"keys"`
 }
 
 func writeSavedFile(w io.Writer, f savedFile) error {
 	text := fmt.Sprintf("Saved and verified %s: %.1f MB of %s data, %s. These keys open it:\n  %s\n",
-		f.Path, float64(f.Size)/1e6, f.Kind, f.Reason, strings.Join(f.Keys, "\n  "))
+		f.Path, float64(f.Size)/1e6, f.Datastore, f.Reason, strings.Join(f.Keys, "\n  "))
 	_, err := io.WriteString(w, sanitize.Text(text))
 	return err
 }
@@ -90,17 +91,23 @@ func export(c *cobra.Command, path string) (savedFile, error) {
 
 // save writes an archive to path. It leaves path unchanged unless the archive is intact, and key opens it.
 func save(from io.Reader, path string, key age.Identity) (savedFile, error) {
-	saved := savedFile{Path: path}
+	var header archive.Header
 	err := durable.Write(path, 0o600, func(w io.Writer) (err error) {
-		if saved.Header, err = archive.Verify(io.TeeReader(from, w), key); err != nil {
+		if header, err = archive.Verify(io.TeeReader(from, w), key); err != nil {
 			return err
 		}
-		return checkReplaceable(path, key, saved.Cluster)
+		return checkReplaceable(path, key, header.Cluster)
 	})
 	if err != nil {
 		return savedFile{}, fmt.Errorf("save the snapshot as %s: %w", path, err)
 	}
-	return saved, nil
+	return savedFile{describeFile(path, header), header.Keys}, nil
+}
+
+func describeFile(path string, h archive.Header) api.Snapshot {
+	return api.Snapshot{
+		Path: path, CreatedAt: h.Taken, K3s: h.K3s, Reason: h.Reason, Cluster: h.Cluster, Datastore: h.Kind, Size: h.Size,
+	}
 }
 
 // checkReplaceable returns an error if path exists, and is not a snapshot of this cluster. Otherwise cron could replace

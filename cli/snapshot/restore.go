@@ -25,15 +25,16 @@ func newRestoreCommand() *cobra.Command {
 	var req api.RestoreRequest
 	c := &cobra.Command{
 		Use: "restore SNAPSHOT", Args: cobra.MaximumNArgs(1),
-		Short: "Restore the cluster from a snapshot (on a master)",
-		Long: `Restore the whole cluster from a snapshot on this master. SNAPSHOT is a name from
-` + "`muster snapshot list`" + `, or the path of a snapshot of this cluster taken
-with ` + "`k3s etcd-snapshot`" + ` or etcdctl.
+		Short: "Restore the cluster from a snapshot",
+		Long: `Restore the whole cluster from a snapshot. SNAPSHOT is one of these:
+  - a name from ` + "`muster snapshot list`" + `
+  - a file from ` + "`muster snapshot create --out`" + `, which may be from another site
+  - the path, on a master, of a snapshot of this cluster that etcdctl or K3s took
 
-This master starts from the snapshot, the other masters rejoin it, and K3s
-restarts on the workers. Until the restored cluster is serving, --cancel on
-another master aborts the restore without data loss. Nodes that were removed or
-revoked since the snapshot do not return.
+One master starts from the snapshot, the other masters rejoin it, and K3s
+restarts on the workers. The restore resumes after a power cut. Until the
+restored cluster is serving, --cancel returns to the data of the other masters.
+Nodes that were removed or revoked since the snapshot do not return.
 
 If the site's only master is lost, restore on the worker that stores its backups.
 That worker becomes the master, and the other nodes follow it after confirmation:
@@ -44,11 +45,12 @@ That worker becomes the master, and the other nodes follow it after confirmation
     standard input. A key of the cloud-config in your SSH agent confirms the
     restore. Without one, the command prints the other ways to confirm it.`,
 		Example: `  muster snapshot restore 20261221-031500 --dry-run
+  muster snapshot restore home.age --identity ~/.ssh/id_ed25519
   muster snapshot restore /media/etcd-snapshot-kiosk-1-1766286000
   muster --site berlin --node kiosk-2 snapshot restore 20261221-031500    # the only master is lost
   muster snapshot restore 20261221-031500 --yes < berlin.key              # the same, on kiosk-2`,
 		ValidArgsFunction: func(c *cobra.Command, args []string, text string) ([]string, cobra.ShellCompDirective) {
-			if strings.HasPrefix(text, "/") {
+			if strings.Contains(text, "/") {
 				return nil, cobra.ShellCompDirectiveDefault
 			}
 			return completeSnapshots(c, args, text)
@@ -58,6 +60,8 @@ That worker becomes the master, and the other nodes follow it after confirmation
 	confirm := cmdutil.AddConfirmFlags(c)
 	c.Flags().BoolVar(&req.Cancel, "cancel", false, "cancel the restore that is in progress")
 	c.Flags().BoolVar(&req.LoseNewer, "lose-newer", false, "if the only master is lost, "+site.LoseNewerUsage)
+	keyPath := c.Flags().String("identity", "",
+		"SSH key or Muster key `FILE` that opens a snapshot file (default: this computer's key)")
 	timeout := c.Flags().Duration("timeout", 15*time.Minute, cmdutil.TimeoutUsage)
 	c.MarkFlagsMutuallyExclusive("cancel", "yes")
 	c.MarkFlagsMutuallyExclusive("cancel", "dry-run")
@@ -68,22 +72,11 @@ That worker becomes the master, and the other nodes follow it after confirmation
 		}
 		req.Snapshot = cmdutil.OptionalArg(args)
 		site, _ := cmdutil.Target(c)
-		if site == "" && strings.Contains(req.Snapshot, "/") { // the agent has a different working directory
-			path, err := filepath.Abs(req.Snapshot)
-			if err != nil {
-				return err
-			}
-			req.Snapshot = path
-		}
 		if !req.Cancel {
-			if err := selectHolder(c, req.Snapshot); err != nil {
-				return err
-			}
-			plan, err := cmdutil.Call(c, api.RestoreSnapshot, req)
-			if err != nil {
-				return err
-			}
-			if proceed, err := cmdutil.ConfirmPlan(c, confirm, *output, plan, api.WriteRestore); !proceed {
+			proceed, err := prepareRestore(c, &req, *keyPath, func(plan api.Restore) (bool, error) {
+				return cmdutil.ConfirmPlan(c, confirm, *output, plan, api.WriteRestore)
+			})
+			if !proceed {
 				return err
 			}
 		}
@@ -119,6 +112,45 @@ That worker becomes the master, and the other nodes follow it after confirmation
 		return cmdutil.Print(c, *output, r, api.WriteRestore)
 	}
 	return c
+}
+
+// prepareRestore selects the node that restores, and has its plan confirmed. If it reports that the restore may
+// proceed, req names a snapshot on that node.
+func prepareRestore(
+	c *cobra.Command, req *api.RestoreRequest, keyPath string, confirm func(api.Restore) (bool, error),
+) (proceed bool, err error) {
+	var file *localFile
+	preview := *req
+	switch site, _ := cmdutil.Target(c); {
+	case isLocalFile(c, req.Snapshot):
+		if file, err = openLocalFile(req.Snapshot, keyPath); err != nil {
+			return false, err
+		}
+		defer file.Close()
+		preview.File = &file.snapshot
+		err = selectMaster(c)
+	case keyPath != "":
+		err = cmdutil.UsageError(fmt.Errorf(
+			"--identity needs a file from `muster snapshot create --out`, and %s is none", req.Snapshot))
+	case site == "" && strings.Contains(req.Snapshot, "/"): // the agent has a different working directory
+		preview.Snapshot, err = filepath.Abs(req.Snapshot)
+	default:
+		err = selectHolder(c, req.Snapshot)
+	}
+	if err != nil {
+		return false, err
+	}
+	plan, err := cmdutil.Call(c, api.RestoreSnapshot, preview)
+	if err != nil {
+		return false, err
+	}
+	if proceed, err := confirm(plan); !proceed {
+		return false, err
+	}
+	if req.Snapshot = preview.Snapshot; file != nil {
+		req.Snapshot, err = file.upload(c)
+	}
+	return err == nil, err
 }
 
 // restoreKey returns the snapshot key. A laptop decrypts it with the admin's key. On a node, it is read from standard

@@ -19,7 +19,8 @@ func NewCommand() *cobra.Command {
 		Long: `A snapshot holds Kubernetes's objects, but not the contents of volumes. An
 application's database needs its own backup.`,
 	}
-	parent.AddCommand(newCreateCommand(), newListCommand(), newKeyCommand(), newRemoveCommand(), cmdutil.AllowRemote(newRestoreCommand()))
+	parent.AddCommand(newCreateCommand(), newListCommand(), newKeyCommand(), newRemoveCommand(),
+		cmdutil.AllowRemote(newRestoreCommand()))
 	return parent
 }
 

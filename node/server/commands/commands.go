@@ -117,6 +117,7 @@ func Handlers(open func() (*Commands, error)) []api.Handler {
 		handle(open, api.GetSnapshots, (*Commands).Snapshots),
 		handle(open, api.TakeSnapshot, (*Commands).TakeSnapshot),
 		api.WithoutTimeout(handle(open, api.ExportSnapshot, (*Commands).ExportSnapshot)),
+		api.WithoutTimeout(handle(open, api.ImportSnapshot, (*Commands).ImportSnapshot)),
 		handle(open, api.GetSnapshotKey, (*Commands).SnapshotKey),
 		handle(open, api.GetRecoveryKey, (*Commands).RecoveryKey),
 		handle(open, api.RemoveSnapshot, (*Commands).RemoveSnapshot),

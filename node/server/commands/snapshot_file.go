@@ -2,8 +2,11 @@ package commands
 
 import (
 	"context"
+	"crypto/ed25519"
+	"crypto/rand"
 	"fmt"
 	"io"
+	"time"
 
 	"filippo.io/age"
 	"filippo.io/age/agessh"
@@ -11,6 +14,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/k3s/snapshot"
+	"github.com/muster-edge/muster/k3s/snapshot/archive"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/roles"
@@ -69,4 +73,62 @@ func snapshotRecipients(view roles.View, sshKeys []ssh.PublicKey) (map[string]ag
 		}
 	}
 	return all, nil
+}
+
+// ImportSnapshot stores the snapshot of a file that an admin has decrypted.
+func (c *Commands) ImportSnapshot(_ context.Context, file api.Upload) (api.Snapshot, error) {
+	s, err := c.requireDatastore("restore a snapshot")
+	if err != nil {
+		return api.Snapshot{}, err
+	}
+	r, err := archive.NewReader(file)
+	if err != nil {
+		return api.Snapshot{}, api.UsageError(fmt.Errorf("import the snapshot: %w", err))
+	}
+	defer r.Close()
+	snap, err := snapshotStore.Unpack(r)
+	if err != nil {
+		return api.Snapshot{}, fmt.Errorf("import the snapshot: %w", err)
+	}
+	return toAPISnapshot(snap, c.NodeName(s.Self)), nil
+}
+
+// isOtherCluster reports whether a snapshot is known not to be from the site's cluster.
+func isOtherCluster(s *site.Snapshot, snap snapshot.Snapshot) bool {
+	return snap.Cluster != "" && snap.Cluster != s.State.CAHash()
+}
+
+// withOtherCluster makes a restore adopt the cluster of a stored snapshot.
+func withOtherCluster(r roles.Restore, snap snapshot.Snapshot) (roles.Restore, error) {
+	token, err := snapshotStore.ServerToken(snap)
+	if err != nil {
+		return r, err
+	}
+	if token == "" {
+		return r, fmt.Errorf("%w: snapshot %s is from another cluster, and lacks its token", api.ErrRefused, snap.Name)
+	}
+	seed := make([]byte, ed25519.SeedSize)
+	_, _ = rand.Read(seed) // never fails
+	unused, err := identity.FromSeed(seed)
+	if err != nil {
+		return r, err
+	}
+	r.CAHash = snap.Cluster
+	r.FormerNodes = site.NodeID(unused.ID())
+	return r, nil
+}
+
+// otherClusterEffects describes the consequences of restoring another cluster's snapshot.
+func otherClusterEffects(snap snapshot.Snapshot) []string {
+	return []string{
+		fmt.Sprintf("The snapshot is from another cluster, as of %s. It replaces all Kubernetes objects of this site, and "+
+			"the cluster's CA and K3s token. The current state is saved as a snapshot on this node.",
+			snap.Taken.Local().Format(time.DateTime)),
+		"The Kubernetes credentials of that cluster work again, including those on the disks of its machines. " +
+			"The current ones stop working. Muster's users, nodes and keys do not change.",
+		"All pods stop, and the Kubernetes API is unavailable for a few minutes. The nodes of this site replace " +
+			"the snapshot's Nodes.",
+		"Volumes are not included. A local volume is used again if a node with the same name has its files, as on " +
+			"a data disk. Otherwise its pods wait until you give it up, as `muster why` then describes.",
+	}
 }

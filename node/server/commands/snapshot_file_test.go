@@ -96,3 +96,42 @@ func TestExportSnapshot_RefusesMasterThatDoesNotServeTheCluster(t *testing.T) {
 		require.ErrorIs(t, err, api.ErrRefused)
 	}
 }
+
+// upload imports a file as an admin's laptop does, but only so many bytes of it.
+func (s *snapshotSite) upload(t *testing.T, file []byte, limit int64) (api.Snapshot, error) {
+	decrypted, err := archive.Decrypt(bytes.NewReader(file), s.keys[roles.LevelAdmin])
+	require.NoError(t, err)
+	return s.commands.ImportSnapshot(t.Context(), api.Upload{Reader: io.LimitReader(decrypted, limit), Size: -1})
+}
+
+func TestRestoreSnapshot_StartsRestoreOfAnotherClustersFile(t *testing.T) {
+	file := newSnapshotSite(t).export(t)
+	s := newSnapshotSite(t)
+	s.Put(roles.KeyEpoch, roles.Epoch{N: 1, Init: s.ID("m1"), CAHash: "rebuilt", Formed: true})
+	before := s.View().Index()
+	plan := func(datastore, version string) (api.Restore, error) {
+		file := &api.Snapshot{Cluster: "c0ffee", Datastore: datastore, K3s: version}
+		return s.commands.RestoreSnapshot(t.Context(), api.RestoreRequest{Snapshot: "home.age", File: file})
+	}
+	_, err := plan("sqlite", s.k3s.Version)
+	require.ErrorIs(t, err, api.ErrRefused)
+	_, err = plan("etcd", "v1.37.0+k3s1")
+	require.ErrorIs(t, err, api.ErrRefused)
+	preview, err := plan("etcd", s.k3s.Version)
+	require.NoError(t, err)
+	require.True(t, preview.OtherCluster)
+	_, err = s.upload(t, file, 100)
+	require.Error(t, err)
+	stored, err := snapshotStore.List()
+	require.NoError(t, err)
+	require.Empty(t, stored)
+	require.Equal(t, before, s.View().Index())
+
+	imported, err := s.upload(t, file, 1<<20)
+	require.NoError(t, err)
+	_, err = s.commands.RestoreSnapshot(t.Context(), api.RestoreRequest{Snapshot: imported.Name, Confirm: true})
+	require.NoError(t, err)
+	now := s.SnapshotOf("m1").State
+	require.Equal(t, "c0ffee", now.Restore.CAHash)
+	require.Equal(t, "rebuilt", now.CAHash(), "the site keeps its cluster until the snapshot serves")
+}

@@ -51,7 +51,7 @@ func toAPISnapshot(snap snapshot.Snapshot, node string) api.Snapshot {
 	}
 	return api.Snapshot{
 		Name: filepath.Base(path), Node: node, CreatedAt: snap.Taken, K3s: snap.K3s, Reason: snap.Reason, Keep: snap.Pinned,
-		Sealed: snap.Sealed, Datastore: string(snap.Kind), Size: snap.Size, Path: path,
+		Cluster: snap.Cluster, Sealed: snap.Sealed, Datastore: string(snap.Kind), Size: snap.Size, Path: path,
 	}
 }
 
@@ -165,7 +165,7 @@ func (c *Commands) RestoreSnapshot(ctx context.Context, req api.RestoreRequest) 
 		return api.Restore{}, err
 	}
 	if req.Cancel {
-		if record.Value.Step != roles.RestoreStarted && record.Value.Step != roles.RestoreServing {
+		if !record.Value.IsCancellable() {
 			return api.Restore{}, api.UsageError(errors.New("there is no restore in progress that can be cancelled"))
 		}
 		record.Value.Step = roles.RestoreCancelling
@@ -181,8 +181,11 @@ func (c *Commands) RestoreSnapshot(ctx context.Context, req api.RestoreRequest) 
 	if err := snapshotStore.CheckSpace(); err != nil { // otherwise this would fail only after all masters have stopped
 		return api.Restore{}, fmt.Errorf("restore %s: back up the current datastore: %w", req.Snapshot, err)
 	}
+	isOther := isOtherCluster(s, snap)
 	if !req.Confirm {
-		return api.Restore{Snapshot: snap.Name, Node: c.NodeName(s.Self), Effects: c.restoreEffects(s, snap)}, nil
+		return api.Restore{
+			Snapshot: snap.Name, Node: c.NodeName(s.Self), OtherCluster: isOther, Effects: c.restoreEffects(s, snap),
+		}, nil
 	}
 	switch {
 	case filepath.IsAbs(snap.Name):
@@ -200,12 +203,25 @@ func (c *Commands) RestoreSnapshot(ctx context.Context, req api.RestoreRequest) 
 		return api.Restore{}, err
 	}
 	record.Value = record.Value.Next(s.Self, snap.Name, requestedBy(ctx), time.Now())
+	if isOther {
+		if record.Value, err = withOtherCluster(record.Value, snap); err != nil {
+			return api.Restore{}, err
+		}
+	}
 	return c.commitRestore(ctx, record)
 }
 
 // findSnapshot returns the requested snapshot. A snapshot file that has not been imported yet is identified by its
 // path.
 func (c *Commands) findSnapshot(req api.RestoreRequest) (snapshot.Snapshot, error) {
+	if f := req.File; f != nil {
+		if req.Confirm {
+			return snapshot.Snapshot{}, api.UsageError(errors.New("a file must be imported before it is restored"))
+		}
+		return snapshot.Snapshot{
+			Name: req.Snapshot, Taken: f.CreatedAt, Cluster: f.Cluster, K3s: f.K3s, Kind: snapshot.Kind(f.Datastore),
+		}, nil
+	}
 	path := cmp.Or(k3sSnapshotPath(req.Snapshot), req.Snapshot)
 	if !filepath.IsAbs(path) {
 		snap, err := snapshotStore.Find(path)
@@ -223,13 +239,20 @@ func (c *Commands) findSnapshot(req api.RestoreRequest) (snapshot.Snapshot, erro
 func (c *Commands) checkRestore(s *site.Snapshot, snap snapshot.Snapshot) error {
 	now := c.Distro.State().Version
 	kind, err := snapshotStore.Kind()
+	if err != nil { // this node has no datastore
+		kind = snap.Kind
+		if isOtherCluster(s, snap) {
+			kind = siteDatastore(s)
+		}
+	}
 	switch r := s.State.Replacement; {
-	case err == nil && kind != snap.Kind:
-		return fmt.Errorf("the snapshot is from %s, but this cluster uses %s", snap.Kind, kind)
+	case kind != snap.Kind:
+		return fmt.Errorf("the snapshot is from %s, but this cluster uses %s. A site that is installed with one master "+
+			"uses sqlite, and one with more uses etcd", snap.Kind, kind)
 	case snap.Corrupt:
 		return errors.New("the snapshot was taken from a corrupt datastore, so K3s cannot start with it")
-	case snap.Cluster != "" && snap.Cluster != s.State.CAHash():
-		return errors.New("the snapshot belongs to another cluster, whose keys are no longer available")
+	case isOtherCluster(s, snap) && snap.Sealed:
+		return errors.New("the backup belongs to another cluster, whose snapshot key is no longer available")
 	case s.State.Restore.InProgress() && s.IsMaster(): // on a worker, the restoring master is lost
 		return fmt.Errorf("snapshot %s on %s is already being restored; cancel that with `muster snapshot restore --cancel`",
 			s.State.Restore.Snapshot, c.NodeName(s.State.Restore.Node))
@@ -241,8 +264,18 @@ func (c *Commands) checkRestore(s *site.Snapshot, snap snapshot.Snapshot) error 
 	return nil
 }
 
+func siteDatastore(s *site.Snapshot) snapshot.Kind {
+	if s.State.UsesEtcd() {
+		return snapshot.Etcd
+	}
+	return snapshot.SQLite
+}
+
 // restoreEffects describes the consequences of a restore.
 func (c *Commands) restoreEffects(s *site.Snapshot, snap snapshot.Snapshot) []string {
+	if isOtherCluster(s, snap) {
+		return otherClusterEffects(snap)
+	}
 	all := []string{
 		fmt.Sprintf("All changes in Kubernetes since %s are lost. The current state is saved as a snapshot on this node.",
 			snap.Taken.Local().Format(time.DateTime)),
@@ -273,7 +306,7 @@ func (c *Commands) commitRestore(ctx context.Context, record roles.Record[roles.
 }
 
 func (c *Commands) toAPIRestore(r roles.Restore) api.Restore {
-	return api.Restore{Snapshot: r.Snapshot, Node: c.NodeName(r.Node), Effects: []string{}, Step: r.Step}
+	return api.Restore{Snapshot: r.Snapshot, Node: c.NodeName(r.Node), OtherCluster: r.CAHash != "", Effects: []string{}, Step: r.Step}
 }
 
 // RestoreStatus returns the progress of the last restore.
