@@ -78,6 +78,7 @@ nav:
           - guides/data-disk.md
       - Back up and repair:
           - guides/backup.md
+          - examples/shop-backups.md
           - guides/troubleshooting.md
           - guides/debug-node.md
           - guides/remote-repair.md

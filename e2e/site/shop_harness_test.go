@@ -95,7 +95,7 @@ func (s *testSite) openShop(b shopBundle) {
 		muster config apply /run/shop.yaml --yes`, settings))
 }
 
-// backupStore is an S3 server on the switch, with the credentials of docs/guides/backup.md.
+// backupStore is an S3 server on the switch, with the credentials of docs/examples/shop-backups.md.
 type backupStore struct {
 	url            string
 	refusesUploads atomic.Bool

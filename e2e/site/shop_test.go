@@ -75,7 +75,7 @@ func TestReleaseShop_FailsOverWithoutUplink(t *testing.T) {
 	cutPrimary("power cut without the uplink")
 }
 
-// It follows docs/guides/backup.md. Only the fleet directory and the store survive a rebuild. The settings newUntil and
+// It follows docs/examples/shop-backups.md. Only the fleet directory and the store survive a rebuild. The settings newUntil and
 // restore stay in the site's values, as they would in practice.
 func TestLongShop_GetsItsDataBack(t *testing.T) {
 	t.Parallel()
@@ -127,7 +127,7 @@ func startGuideShop(t *testing.T) *guideShop {
 		o.NodeEnv = nil // no HTTP proxy, which the add-ons' Helm jobs would inherit
 		o.NAT = nil     // the customer is on the switch
 	})
-	s := &guideShop{testFleet: f, store: f.startStore(), customer: f.startCustomer(b), steps: readPage(t, "guides/backup")}
+	s := &guideShop{testFleet: f, store: f.startStore(), customer: f.startCustomer(b), steps: readPage(t, "examples/shop-backups")}
 	s.names = []string{
 		tillHost, tillHost, "shop-0042", "shop-n1", "https://s3.example", s.store.url, "2027-01-31", "2999-01-31",
 		"REPLACE_WITH_THE_CERTIFICATE", strconv.Quote(b.certificate), "REPLACE_WITH_ITS_KEY", strconv.Quote(b.key),
