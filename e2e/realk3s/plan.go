@@ -53,6 +53,8 @@ var plan = []test{
 	{scenarios, "TestLongEtcdMigration_SurvivesPowerCuts"},
 	{scenarios, "TestLongRestore_WorkerRecoversOnlyMasterFromBackup"},
 	{scenarios, "TestLongRestore_RevertsClusterToSnapshot"},
+	{scenarios, "TestLongBackup_RestoresOneMasterOnNewMachines"},
+	{scenarios, "TestLongBackup_RestoresThreeMastersOnNewMachines"},
 	{scenarios, "TestLongImages_SurvivePowerCutAndDamage"},
 	{scenarios, "TestLongDamage_KubernetesFiles"},
 

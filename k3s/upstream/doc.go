@@ -36,7 +36,7 @@
 //     Test: StartDefragmentsEtcd, EtcdServesClientsOnLoopback.
 //   - --cluster-reset-restore-path takes a file in the format of `etcdctl snapshot save`, under any name that does not
 //     end in ".zip". It needs the server token and nothing else on disk (Restore, Reset).
-//     Test: TestLongRestore_RevertsClusterToSnapshot.
+//     Test: TestLongRestore_RevertsClusterToSnapshot, TestLongBackup_RestoresThreeMastersOnNewMachines.
 //
 // Read for about v1.34:
 //
