@@ -135,6 +135,9 @@ func TestReleaseRoleChanges_DropNoRequests(t *testing.T) {
 		config.Masters, config.Witness = masters-1, witness
 		apply()
 		require.Len(t, s.masters(), masters, "the change is done")
+		for name, row := range s.rows() {
+			require.NotEqual(t, api.PhaseInstalling, row.Phase, "the change is done, but %s has not rejoined", name)
+		}
 		s.waitMasters(via, masters)
 	}
 	// The replicas start on the nodes that will change.
@@ -152,6 +155,7 @@ func TestReleaseRoleChanges_DropNoRequests(t *testing.T) {
 	defer stop()
 	probe := s.probeFromLAN(ctx, labVIP, nodePort, "/")
 	s.eventually(shortTimeout, "the Service responds", func() error { return probe.checkStreak(20) })
+	hold(t, 30*time.Second) // a node that has never been Ready for 20 s is promoted without a lease
 	start := time.Now()
 
 	resize(3, "")

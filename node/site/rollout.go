@@ -75,7 +75,9 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 		}
 		isNewMaster := s.State.Roles[id].IsMaster() && n.health.Installing
 		m.Joining = m.Joining || (isNewMaster && IsJoiningEtcd(s.State, n.health))
-		if n.health.Drained || slices.Contains(s.State.Reassignments.Pending, id) {
+		generation := s.State.RoleGenerations[id]
+		isRejoining := m.Alive && (generation.IsPending() || (generation.N > 0 && n.health.Installing))
+		if isRejoining || n.health.Drained || slices.Contains(s.State.Reassignments.Pending, id) {
 			p.Reassigning = append(p.Reassigning, m.ID)
 		}
 		p.Machines = append(p.Machines, m)
