@@ -43,7 +43,7 @@ var (
 	})
 	DemotionAwaitsWitness = define(Definition{
 		Code: "DemotionAwaitsWitness", Type: TypeRoleChangeBlocked, Severity: Warning,
-		Message: "No master can reach the witness. Without it, the two remaining masters would not survive a failure.",
+		Message: "The other two masters cannot reach the witness. Without it, they would not survive a failure.",
 		Remedy:  Advise("Start the witness, or correct p2p.witness. To keep the third master, set p2p.masters to 3."),
 	})
 	PromotionDelayed = define(Definition{

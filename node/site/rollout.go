@@ -31,8 +31,8 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 		Values: s.Settings.Values, ConfigurationPending: s.IsConfigurationPending(),
 		WithoutKubernetes: !s.State.Policy.Kubernetes,
 	}
-	if due := s.State.Reassignments.Due; due.Role.IsMaster() {
-		p.Promotion = string(due.ID)
+	if due := s.State.Reassignments.Due; due.Role != roles.None && due.Successor == "" {
+		p.Resizing = string(due.ID)
 	}
 	if s.IsCoordinator() {
 		p.Coordinator = string(s.Self)

@@ -144,7 +144,7 @@ func (p *planner) planSurplus() {
 		return
 	}
 	blockers := RequestBlockers(p.Input, last, roles.RequestRemove)
-	if len(blockers) == 0 && p.awaitsWitness() {
+	if len(blockers) == 0 && p.awaitsWitness(last) {
 		blockers = condition.DemotionAwaitsWitness.New().List()
 	}
 	switch {
@@ -172,11 +172,12 @@ func surplusReason(s roles.State) string {
 	return "the policy now specifies " + pluralize(s.Policy.MasterCount(), "master")
 }
 
-// awaitsWitness reports whether the next demotion would leave two masters whose witness does not answer.
-func (p *planner) awaitsWitness() bool {
+// awaitsWitness reports whether a master's demotion would leave two others that get no answer from their witness.
+func (p *planner) awaitsWitness(leaving roles.NodeID) bool {
 	masters := slotHolders(p.State)
 	leavesNewPair := len(masters) == 3 && p.State.Policy.MasterCount() == 2 && !p.State.Tiebreaker.IsAssigned()
-	return leavesNewPair && !slices.ContainsFunc(masters, func(id roles.NodeID) bool { return p.Health[id].WitnessReachable })
+	reachesWitness := func(id roles.NodeID) bool { return id != leaving && p.Health[id].WitnessReachable }
+	return leavesNewPair && !slices.ContainsFunc(masters, reachesWitness)
 }
 
 func pluralize(n int, noun string) string {

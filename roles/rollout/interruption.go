@@ -123,9 +123,9 @@ func (s *Input) requestDeferral(m *Machine) condition.Condition {
 	followsSite := s.requestsSiteConfiguration(m) || m.Request.Kind == KindReassignment
 	isUrgent := m.Request.Now || (s.State.Urgent && followsSite)
 	isRepair := kind != InterruptionReboot && m.Configuration.NeedsRepair
-	// A promotion restores fault tolerance, or completes a change that has waited already.
-	isPromotion := m.Request.Kind == KindReassignment && m.ID == s.Promotion
-	return s.deferral(isUrgent, isRepair || isPromotion || s.requestOf(m).isRollback())
+	// That restores fault tolerance, or completes a change of the policy that has waited already.
+	isResizing := m.Request.Kind == KindReassignment && m.ID == s.Resizing
+	return s.deferral(isUrgent, isRepair || isResizing || s.requestOf(m).isRollback())
 }
 
 // pause returns the site's hold, and reports whether it stops the rollout.

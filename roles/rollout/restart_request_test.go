@@ -311,12 +311,12 @@ func grantUpgrade(id string, image Image) GrantLease {
 	return GrantLease{ID: id, Subject: Subject{KindUpgrade, image.Digest}, Image: image}
 }
 
-func TestPromotion_DoesNotWaitForWindow(t *testing.T) {
+func TestResizing_DoesNotWaitForWindow(t *testing.T) {
 	s := testSite(withMachine("w1", func(m *Machine) { m.Request.Kind = KindReassignment }))
 	s.Now = time.Date(2027, 1, 4, 12, 0, 0, 0, time.UTC)
 	s.Window = Window{Start: 2 * time.Hour, Length: 2 * time.Hour}
 	require.Equal(t, condition.WaitingForWindow, RequestWaitReason(s, "w1").Code)
-	s.Promotion = "w1"
+	s.Resizing = "w1"
 	require.Contains(t, Apply(s.State, Next(s)...).Leases, "w1")
 }
 

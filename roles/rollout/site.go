@@ -29,8 +29,8 @@ type Input struct {
 	PolicyPending bool
 	// Reassigning holds the IDs of the nodes that are about to get another name or role, or are getting it.
 	Reassigning []string
-	// Promotion is the ID of the one that is due to become a master, or empty.
-	Promotion string
+	// Resizing is the ID of the one whose promotion or demotion is due because of the number of masters, or empty.
+	Resizing string
 	// IsForming means that Kubernetes has yet to be initialised.
 	IsForming bool
 	Strategy  Strategy
