@@ -155,7 +155,6 @@ func TestReleaseRoleChanges_DropNoRequests(t *testing.T) {
 	defer stop()
 	probe := s.probeFromLAN(ctx, labVIP, nodePort, "/")
 	s.eventually(shortTimeout, "the Service responds", func() error { return probe.checkStreak(20) })
-	hold(t, 30*time.Second) // a node that has never been Ready for 20 s is promoted without a lease
 	start := time.Now()
 
 	resize(3, "")

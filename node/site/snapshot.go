@@ -412,7 +412,7 @@ func (n *nodeState) applyFacts(state roles.State, level int) {
 	h.Conflict = h.Conflict || (h.Alive && f.Conflict) // an offline node has no conflict
 	h.K8sReady, h.CAHash = f.Kubernetes.HasJoined(), f.Kubernetes.CAHash
 	h.Stopped, h.HasVolumes, h.Corrupt = f.Kubernetes.Stopped, f.Kubernetes.HasVolumes, f.Kubernetes.Corrupt
-	h.Installing = f.Phase == api.PhaseInstalling
+	h.Installing = f.Phase == api.PhaseInstalling && !f.Kubernetes.HasRunPods
 	h.LANs = f.LANs
 	// A node that does not return with the rest of its site has failed.
 	h.ShutDown = f.ShutDown && (h.Alive || !f.SiteShutDown)

@@ -60,6 +60,8 @@ type dataState struct {
 
 	marker DataMarker // describes the data on disk
 	k3s    k3s.State  // the last observed state
+	// hasRunPods is set if the node has been Ready since its last wipe.
+	hasRunPods bool
 	// etcd is the last member list of this node's etcd. resetWithout is the member that an etcd reset has dropped since
 	// this agent started.
 	etcd         []site.EtcdFacts
@@ -160,9 +162,7 @@ func (s dataState) wipeIfSuperseded() action {
 
 // isWorking reports whether the node may be running pods. It need not be Ready, which it cannot tell while the API server
 // is away.
-func (s dataState) isWorking() bool {
-	return s.k3s.Running && (s.k3s.NodeReady || s.marker.Address.IsValid())
-}
+func (s dataState) isWorking() bool { return s.k3s.Running && s.hasRunPods }
 
 // stopIfForbidden stops K3s, if necessary, on a node that may not start it.
 func (s dataState) stopIfForbidden(role roles.Role, reason condition.Condition) action {

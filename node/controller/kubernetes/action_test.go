@@ -34,7 +34,7 @@ func TestNextAction_MatchesGoldenTranscripts(t *testing.T) {
 	ran := func(c *dataState) { // it ran as a server, and is down
 		c.marker, c.hasDatastore = DataMarker{Epoch: 1, Server: true, Address: c.nodeIP}, true
 	}
-	running := func(c *dataState) { ran(c); c.k3s.Running = true }
+	running := func(c *dataState) { ran(c); c.k3s.Running, c.hasRunPods = true, true }
 	lost := func(r roles.Replacement) func(*dataState) {
 		r.Reason = "unreachable for 15m"
 		return func(c *dataState) { c.state.Replacement = &r }

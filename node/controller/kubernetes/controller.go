@@ -60,6 +60,7 @@ type Controller struct {
 	address   nodeAddress
 
 	roleGeneration atomic.Int64            // the newest for which this node has wiped its old data
+	hasRunPods     atomic.Bool             // see [site.KubernetesFacts]
 	lastAttempt    atomic.Pointer[Attempt] // nil before the first run
 	appliedSpec    atomic.Pointer[k3s.Spec]
 }
@@ -130,6 +131,7 @@ func (c *Controller) AppliedSpec() *k3s.Spec { return c.appliedSpec.Load() }
 // during runs that may go on for minutes, to start K3s or to defragment etcd.
 func (c *Controller) ReportFacts(f *site.Facts) {
 	f.Kubernetes.RoleGeneration, f.Kubernetes.Etcd = int(c.roleGeneration.Load()), c.Etcd.Members()
+	f.Kubernetes.HasRunPods = c.hasRunPods.Load()
 }
 
 // WasReady reports whether this node has ever been Ready with its current data.
@@ -239,6 +241,9 @@ func (c *Controller) run(ctx context.Context, s *site.Snapshot, attempted *bool)
 		if err := c.Data.apply(ctx, s, next, spec); err != nil {
 			return next.waiting.List(), err
 		}
+		if next.kind == actionWipe {
+			c.hasRunPods.Store(false)
+		}
 		if next.kind == actionStop || next.kind == actionBackUpAndStop {
 			c.stopped = true
 			return next.waiting.List(), nil
@@ -275,6 +280,11 @@ func (c *Controller) observe(ctx context.Context, s *site.Snapshot) (dataState, 
 		k3s: c.Distro.State(), resetWithout: c.Data.resetWithout, stopped: c.stopped,
 		initTimedOut: time.Since(c.startedAt) >= clusterInitTimeout,
 		meshReady:    c.Mesh.HasAddress(s.State.Addresses[s.Self]),
+	}
+	// The marker has an address only once the node has been Ready for a while.
+	state.hasRunPods = c.hasRunPods.Load() || state.k3s.NodeReady || marker.Address.IsValid()
+	if c.hasRunPods.Swap(state.hasRunPods) != state.hasRunPods {
+		c.Changed()
 	}
 	if !state.meshReady {
 		return state, k3s.Spec{}, nil
