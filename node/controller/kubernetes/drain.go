@@ -94,7 +94,7 @@ func (d *NodeDrainer) Drain(ctx context.Context, s *site.Snapshot, state *admin.
 	}
 	// The evicted pod may have been the only CoreDNS pod. Its replacement needs an API server to become ready, and this
 	// master may run the only one, so wait before rebooting.
-	if isEvicting && s.IsMaster() && elapsed < dnsReadyTimeout {
+	if isEvicting && role == k3s.Server && elapsed < dnsReadyTimeout {
 		if starting, err := d.Cluster.DNSStarting(ctx); starting || err != nil {
 			return condition.TypeRestartPending.Pending("The drain is waiting until cluster DNS is ready on another node.")
 		}

@@ -164,3 +164,12 @@ func TestDrainWithoutLease_EndsAtTimeout(t *testing.T) {
 		require.Equal(t, s.Settings.DrainTimeout.Limit(), time.Since(pods.start))
 	})
 }
+
+// A promoted worker has no credentials yet with which to ask for cluster DNS.
+func TestDrain_OfSuccessorDoesNotWaitForDNS(t *testing.T) {
+	s := *controllertest.NewSingleNodeSite(t).Snapshot()
+	s.State.Members = append(slices.Clone(s.State.Members), roles.Member{ID: "lost"})
+	s.State.RoleGenerations = map[roles.NodeID]roles.RoleGeneration{s.Self: {N: 1}}
+	drainer := &NodeDrainer{Cluster: fakePods{dnsErr: errors.New("no kubeconfig")}, K3s: &fakeK3s{state: k3s.State{Running: true}}}
+	require.Zero(t, drainer.Drain(t.Context(), &s, &admin.DrainState{CanEvict: true}))
+}
