@@ -241,8 +241,9 @@ var musterFields = []Field{
 	},
 	{
 		Key: "p2p.dns", Default: "false",
-		Description: "Point the local resolver at the mesh DNS, which always listens on the node's mesh address.",
-		impact:      restartsAgent, target: func(c *Config) any { return &c.P2P.DNS },
+		Description: "Serve the mesh DNS on port 53 of the node's mesh address, and make it the node's resolver. It " +
+			"conflicts with a [DNS server for the LAN](../guides/networking.md#run-a-dns-server-for-the-lan).",
+		impact: restartsAgent, target: func(c *Config) any { return &c.P2P.DNS },
 	},
 	{
 		Key: "p2p.disable_dht", Default: "false",

@@ -15,8 +15,8 @@ func newDNSCommand() *cobra.Command {
 	parent := &cobra.Command{
 		Use:   "dns",
 		Short: "Manage the site's DNS records",
-		Long: `Every node serves DNS on its mesh address, for node names and the records set
-here. With p2p.dns: true, a node also uses this server as its resolver.`,
+		Long: `With p2p.dns: true, each node serves DNS on its mesh address, for node names and
+the records set here, and uses that server as its resolver.`,
 	}
 	set := &cobra.Command{
 		Use: "set NAME ADDRESS…", Args: cobra.MinimumNArgs(2),

@@ -253,6 +253,32 @@ func TestLongOSBuild_IsReproducible(t *testing.T) {
 	require.Equal(t, first, build())
 }
 
+// The image's own systemd-resolved runs in a chroot, without a network.
+func TestLongOSImage_LeavesPort53Free(t *testing.T) {
+	systemtest.Needs(t, "root")
+	base, err := exec.Command("./base").Output()
+	require.NoError(t, err)
+	const setUp = `
+		mount -t tmpfs -o mode=755 tmpfs "$1"; mkdir "$1/upper" "$1/work" "$1/root"
+		mount -t overlay -o "lowerdir=$0,upperdir=$1/upper,workdir=$1/work" overlay "$1/root"
+		cp -R files/. "$1/root"; cp -R adopted/. "$1/root"
+		mount -t proc proc "$1/root/proc"; mount --rbind /dev "$1/root/dev"
+		exec chroot "$1/root" sh -ec "$2"`
+	const script = `
+		ip link set lo up
+		sh /usr/lib/muster/name-resolution
+		printf '[Resolve]\nDNS=192.0.2.1\n' >/etc/systemd/resolved.conf
+		install -d -o systemd-resolve -g systemd-resolve /run/systemd/resolve
+		/usr/lib/systemd/systemd-resolved >/dev/null 2>&1 &
+		timeout 60 sh -c 'until getent -s resolve hosts localhost; do sleep 0.1; done' >/dev/null 2>&1
+		grep ^nameserver /etc/resolv.conf
+		ss --no-header --listening --numeric --tcp --udp`
+	out, err := exec.Command("unshare", "--mount", "--net", "--pid", "--fork", "--kill-child",
+		"sh", "-ec", setUp, strings.TrimSpace(string(base)), t.TempDir(), script).CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	require.Equal(t, "nameserver 192.0.2.1\n", string(out), "nothing listens, and K3s accepts the file for its pods")
+}
+
 // fakeMuster prints its arguments instead of building an initrd.
 const fakeMuster = "#!/bin/sh\n[ \"$2\" = features ] && echo 2 || echo \"$*\"\n"
 

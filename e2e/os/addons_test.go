@@ -33,6 +33,9 @@ func TestLongOSImage_MeetsRequirementsOfAddons(t *testing.T) {
 	check("for d in " + persistent + " " + ephemeral + "; do mkdir -p $d && cp /usr/bin/true $d || exit 1; done")
 	check("ip rule add fwmark 0x200/0xf00 table 2004 && systemctl restart systemd-networkd && " +
 		"networkctl list && ip rule | grep 2004")
+	// A DNS server with the host's network binds port 53 on every address, and the node does not ask it.
+	check(`test -z "$(ss --no-header --listening --numeric --tcp --udp sport = 53)"`)
+	check("test -s /etc/resolv.conf && ! grep '^nameserver 127' /etc/resolv.conf")
 
 	m.reboot()
 	m.waitReady()

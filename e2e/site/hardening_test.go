@@ -72,6 +72,7 @@ images: [{name: "busybox:1.37", from: "ocifile:busybox"}]
 	config := newConfig(t)
 	config.MinimumNodes, config.KubeVIP = 2, map[string]any{"eip": labVIP}
 	config.PrivateAPI = true
+	config.DNS = true
 	config.K3s = map[string]any{"pod_security": "baseline"}
 	config.Extra = map[string]any{"upgrade": map[string]any{"release": pack("v1", storefront)}}
 	s := startTwoMasters(t, 2, config, withAddons(t), withHelm(t), withDir(dir))

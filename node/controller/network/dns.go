@@ -16,13 +16,13 @@ import (
 
 const dnsPort = 53
 
-// DNSController serves the site's DNS names on this node's mesh address, and optionally is the machine's resolver.
+// DNSController serves the site's DNS names on this node's mesh address as the machine's resolver, if p2p.dns is set.
 type DNSController struct {
 	controller.Env
 
-	Mesh          *Mesh
-	NetworkID     string
-	UseAsResolver bool // p2p.dns
+	Mesh      interface{ Address() netip.Addr }
+	NetworkID string
+	Enabled   bool // p2p.dns
 
 	server     *vpn.DNS
 	listenAddr netip.Addr
@@ -31,7 +31,7 @@ type DNSController struct {
 // Reconcile implements [controller.Reconciler].
 func (c *DNSController) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	address := s.State.Addresses[s.Self]
-	if !address.IsValid() || c.Mesh.Address() != address {
+	if !c.Enabled || !address.IsValid() || c.Mesh.Address() != address {
 		return controller.Result{}, c.stop(ctx)
 	}
 	zone, err := c.zone(s)
@@ -50,9 +50,6 @@ func (c *DNSController) Reconcile(ctx context.Context, s *site.Snapshot) (contro
 		c.listenAddr = address
 	}
 	c.server.SetZone(zone)
-	if !c.UseAsResolver {
-		return controller.Result{}, nil
-	}
 	upstreams, err := vpn.Resolver{}.Use(ctx, address, c.NetworkID+"."+vpn.Suffix)
 	if err != nil {
 		return controller.Result{}, err
@@ -67,10 +64,8 @@ func (c *DNSController) stop(ctx context.Context) error {
 	if c.server == nil {
 		return nil
 	}
-	if c.UseAsResolver {
-		if err := (vpn.Resolver{}).Restore(ctx); err != nil {
-			return err
-		}
+	if err := (vpn.Resolver{}).Restore(ctx); err != nil {
+		return err
 	}
 	return c.Close()
 }

@@ -28,3 +28,22 @@ func TestDNSZone_ResolvesSingleLabelUserRecords(t *testing.T) {
 		require.Equal(t, []netip.Addr{netip.MustParseAddr("10.1.0.7")}, zone[name], name)
 	}
 }
+
+type meshAt netip.Addr
+
+func (m meshAt) Address() netip.Addr { return netip.Addr(m) }
+
+// No machine has this address, so an attempt to listen on it fails.
+func TestDNSController_ListensOnlyIfEnabled(t *testing.T) {
+	address := netip.MustParseAddr("192.0.2.53")
+	s := &site.Snapshot{
+		Self: "1", View: decisions.NewView(1), State: roles.State{Addresses: map[roles.NodeID]netip.Addr{"1": address}},
+	}
+	c := &DNSController{Mesh: meshAt(address)}
+	_, err := c.Reconcile(t.Context(), s)
+	require.NoError(t, err)
+
+	c.Enabled = true
+	_, err = c.Reconcile(t.Context(), s)
+	require.ErrorContains(t, err, "192.0.2.53:53")
+}
