@@ -51,5 +51,8 @@ func (r rules) checkDataDisk() {
 	case c.DataDisk.Path == "":
 	case !isBound && !slices.Contains(storagePaths, c.DataDisk.Path):
 		r.Errorf(c.Origin(key), key, "must also be in install.bind_mounts, so that a machine without the disk keeps its data")
+	case c.Install.Device != "auto" && !strings.HasPrefix(c.Install.Device, "/dev/disk/"):
+		r.Warnf(c.Origin("install.device"), "install.device", "a machine with a data disk will not install, because this "+
+			"name can mean either disk; use auto for the smallest empty disk, or a path such as /dev/disk/by-id/nvme-ACME_*")
 	}
 }

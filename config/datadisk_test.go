@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -56,7 +57,11 @@ p2p: {network_token: x, auto: {enable: true, ha: {enable: true, master_nodes: 2}
 		_, warnings, err := Parse("kairos.yaml", []byte(site+text), nil)
 		require.Contains(t, fmt.Sprint(warnings, err), "data_disk", text)
 	}
-	c, warnings, err := Parse("kairos.yaml", []byte(site+"data_disk: {path: /var/data}"), nil)
+	const advised = site + "data_disk: {path: /var/data}"
+	_, warnings, err := Parse("kairos.yaml", []byte(advised), nil)
+	require.NoError(t, err)
+	require.Contains(t, fmt.Sprint(warnings), "install.device", "/dev/sda can be either disk")
+	c, warnings, err := Parse("kairos.yaml", []byte(strings.Replace(advised, "/dev/sda", "auto", 1)), nil)
 	require.NoError(t, err)
 	require.Empty(t, warnings)
 	require.Equal(t, DataDisk{Path: "/var/data", Device: "auto"}, c.DataDisk)

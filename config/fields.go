@@ -615,15 +615,17 @@ var musterFields = []Field{
 	},
 	{
 		Key: "install.device", Default: "auto", Unit: "`auto` or a device path",
-		Description: "Target disk. `auto` selects the only empty disk. A path may contain wildcards: " +
-			"`/dev/disk/by-id/nvme-ACME_*`.",
+		Description: "[Target disk](../guides/install.md#target-disk-selection). `auto` selects the smallest empty disk that " +
+			"meets the [requirements](../requirements.md#hardware). A path may contain wildcards: " +
+			"`/dev/disk/by-id/nvme-ACME_*`. On a machine with several disks, it must be under `/dev/disk`.",
 		KairosNote: "In Kairos, `auto` selects the largest disk, even if it has data. Muster rejects `script://`.",
 		check:      checkDisk, impact: atInstall, target: func(c *Config) any { return &c.Install.Device },
 	},
 	{
 		Key: "install.wipe", allowScalar: true, Unit: "device paths",
 		Description: "Disks that the installer may erase, such as `/dev/nvme0n1`. It never overwrites any other " +
-			"disk that has data, or a completed Muster installation.",
+			"disk that has data, or a completed Muster installation. On a machine with several disks, a path must be " +
+			"under `/dev/disk`.",
 		KairosNote: "Muster only. Kairos erases any target disk.", checkItem: checkWipeDevice,
 		impact: atInstall, target: func(c *Config) any { return &c.Install.Wipe },
 	},

@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -26,7 +27,7 @@ func (e OccupiedError) Unwrap() error { return e.Err }
 
 // DiskSelector holds the configuration settings that select the installation disk.
 type DiskSelector struct {
-	Device string   // a disk name, with * as a wildcard; empty or "auto": the only empty disk
+	Device string   // a disk name, with * as a wildcard; empty or "auto": see [smallestEmpty]
 	Wipe   []string // disks whose data may be erased
 	Sizes  Sizes
 	// Confirmed is the ID of a disk that a user has agreed to erase, whatever it holds. It overrides Device and Wipe.
@@ -96,23 +97,17 @@ func (s DiskSelector) pick(found []disk, minSize int64) (Device, error) {
 	if s.Confirmed != "" {
 		return pickConfirmed(found, s.Confirmed, minSize)
 	}
-	if len(fixedDisks(found)) > 1 { // names such as /dev/sda can change with each boot
-		s.Wipe = slices.DeleteFunc(slices.Clone(s.Wipe), func(name string) bool {
-			return !strings.HasPrefix(name, "/dev/disk/")
-		})
-	}
-	if s.Device != "" && s.Device != "auto" {
-		all := found
-		found = slices.DeleteFunc(slices.Clone(all), func(d disk) bool { return !d.matches(s.Device) })
-		if len(found) == 0 && len(all) > 0 {
-			return Device{}, fmt.Errorf("install.device is %s, which matches no disk on this machine; "+
-				"available disks: %s",
-				s.Device, formatDisks(all))
-		}
+	fixed := fixedDisks(found)
+	isAmbiguous := func(name string) bool { return len(fixed) > 1 && !isStableName(name) }
+	s.Wipe = slices.DeleteFunc(slices.Clone(s.Wipe), isAmbiguous)
+	isAuto := s.Device == "" || s.Device == "auto"
+	selected := found
+	if !isAuto && !isAmbiguous(s.Device) {
+		selected = slices.DeleteFunc(slices.Clone(found), func(d disk) bool { return !d.matches(s.Device) })
 	}
 	var candidates []disk
 	var rejections []error
-	for _, d := range found {
+	for _, d := range selected {
 		// Stop at an existing installation. Otherwise each boot of the installer would install on one more disk.
 		if d.Installed && !d.Removable {
 			return d.Device, fmt.Errorf("%s %w", d, ErrInstalled)
@@ -123,18 +118,51 @@ func (s DiskSelector) pick(found []disk, minSize int64) (Device, error) {
 			candidates = append(candidates, d)
 		}
 	}
+	if best, ok := smallestEmpty(candidates); ok && isAuto {
+		return best.Device, nil
+	}
 	switch {
-	case len(candidates) == 1:
-		return candidates[0].Device, nil
-	case len(candidates) > 1:
-		return Device{}, fmt.Errorf("found %d eligible disks: %s; select one in the configuration, for example "+
-			"install.device: %s",
-			len(candidates), formatDisks(candidates), candidates[0].stableName())
-	case len(rejections) == 0:
+	case len(found) == 0:
 		return Device{}, errors.New("no disk found; add a disk, or change the storage mode in the firmware settings " +
 			"from RAID (RST, VMD) to AHCI")
+	case !isAuto && isAmbiguous(s.Device):
+		return Device{}, fmt.Errorf("install.device is %s, but that name can mean another disk after each boot; set it "+
+			"to auto for the smallest empty disk, or to one of %s", s.Device, formatDisks(fixed))
+	case len(selected) == 0:
+		return Device{}, fmt.Errorf("install.device is %s, which matches no disk on this machine; available disks: %s",
+			s.Device, formatDisks(found))
+	case len(candidates) == 0:
+		return Device{}, errors.Join(rejections...)
+	case len(candidates) > 1:
+		return Device{}, fmt.Errorf("found %d eligible disks; set install.device to one of %s",
+			len(candidates), formatDisks(candidates))
 	}
-	return Device{}, errors.Join(rejections...)
+	return candidates[0].Device, nil
+}
+
+// isStableName reports whether a name means the same disk after each boot. The kernel names and numbers disks in the order
+// in which they respond.
+func isStableName(name string) bool {
+	return strings.HasPrefix(name, "/dev/disk/") && !strings.HasPrefix(name, "/dev/disk/by-diskseq/")
+}
+
+// requiredDiskSize is the 32 GB of docs/requirements.md, in bytes. Flash memory that is sold as such has a little less.
+const requiredDiskSize = 30e9
+
+// smallestEmpty returns the smallest empty disk that meets docs/requirements.md, which leaves the larger ones for data.
+// Any node may become a master, so it is an SSD if one qualifies. Of equal disks, each boot selects the same one, so that
+// an interrupted installation is overwritten.
+func smallestEmpty(all []disk) (_ disk, ok bool) {
+	suitable := slices.DeleteFunc(slices.Clone(all), func(d disk) bool { return len(d.Contents) > 0 || d.Size < requiredDiskSize })
+	if ssds := slices.DeleteFunc(slices.Clone(suitable), func(d disk) bool { return d.isSlow }); len(ssds) > 0 {
+		suitable = ssds
+	}
+	if len(suitable) == 0 {
+		return disk{}, false
+	}
+	return slices.MinFunc(suitable, func(a, b disk) int {
+		return cmp.Or(cmp.Compare(a.Size, b.Size), cmp.Compare(a.stableName(), b.stableName()))
+	}), true
 }
 
 // pickConfirmed returns the disk with this ID, and never another one.
@@ -194,9 +222,11 @@ func (d disk) String() string {
 	return fmt.Sprintf("%s (%s, %s)", d.Path, d.Model, formatGiB(d.Size))
 }
 
+// formatDisks lists disks by the names that the configuration accepts.
 func formatDisks(all []disk) string {
 	var names []string
 	for _, d := range all {
+		d.Path = d.stableName()
 		names = append(names, d.String())
 	}
 	return strings.Join(names, ", ")

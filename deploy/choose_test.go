@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -49,27 +50,22 @@ func TestChoose_AppliesDiskSelectionRule(t *testing.T) {
 		"too small":                        {disks: []disk{small}, want: "/dev/mmcblk0 (4.0 GiB) is too small; use a disk of at least 7 GiB"},
 		"only a volume member":             {disks: []disk{volumes}, selector: DiskSelector{Wipe: []string{"/dev/sdd"}}, want: "cannot be used: disk is in use: sdd1 is part of dm-0; alternatively, add another disk"},
 		"data":                             {disks: []disk{data}, want: `/dev/sdb (900.0 GiB) contains partition "Windows", 9 MiB and 1 more; to allow erasing it, set install.wipe: /dev/sdb`},
-		"data on the selected disk":        {disks: []disk{data, empty}, selector: DiskSelector{Device: "/dev/sdb"}, want: "install.wipe: /dev/sdb"},
 		"wipe allowed":                     {disks: []disk{data}, selector: DiskSelector{Wipe: []string{"/dev/sdb"}}, want: "/dev/sdb"},
 		"wipe allowed for another disk":    {disks: []disk{data}, selector: DiskSelector{Wipe: []string{"/dev/sda"}}, want: "install.wipe"},
 		"wipe by unstable name":            {disks: []disk{data, small}, selector: DiskSelector{Wipe: []string{"/dev/sdb"}}, want: "install.wipe"},
-		"device and wipe by unstable name": {disks: []disk{data, empty}, selector: DiskSelector{Device: "/dev/sdb", Wipe: []string{"/dev/sdb"}}, want: "install.wipe"},
-		"two empty disks": {
-			disks: []disk{empty, nvme},
-			want:  "found 2 eligible disks: /dev/sda (ACME, 20.0 GiB), /dev/nvme0n1 (500.0 GiB); select one in the configuration, for example install.device: /dev/disk/by-id/ata-ACME_1",
-		},
-		"two, one by its path":          {disks: []disk{empty, nvme}, selector: DiskSelector{Device: "/dev/nvme0n1"}, want: "/dev/nvme0n1"},
+		"device and wipe by unstable name": {disks: []disk{data, empty}, selector: DiskSelector{Device: "/dev/sdb", Wipe: []string{"/dev/sdb"}}, want: "can mean another disk"},
+
 		"two, one by its serial number": {disks: []disk{empty, nvme}, selector: DiskSelector{Device: "/dev/disk/by-id/ata-ACME_1"}, want: "/dev/sda"},
 		"two, one by its model":         {disks: []disk{empty, nvme}, selector: DiskSelector{Device: "/dev/disk/by-id/nvme-Fast_*"}, want: "/dev/nvme0n1"},
-		"pattern matches two disks":     {disks: []disk{empty, nvme}, selector: DiskSelector{Device: "/dev/*"}, want: "found 2 eligible disks"},
+		"pattern matches two disks":     {disks: []disk{empty, nvme}, selector: DiskSelector{Device: "/dev/disk/by-id/*"}, want: "found 2 eligible disks"},
 		"pattern matches no disk": {
 			disks: []disk{nvme}, selector: DiskSelector{Device: "/dev/sda"},
-			want: "install.device is /dev/sda, which matches no disk on this machine; available disks: /dev/nvme0n1 (500.0 GiB)",
+			want: "install.device is /dev/sda, which matches no disk on this machine; available disks: /dev/disk/by-id/nvme-Fast_7 (500.0 GiB)",
 		},
 		"already installed":                           {disks: []disk{installed}, want: "/dev/vda (20.0 GiB) already has Muster installed; remove the installation media and boot from this disk"},
 		"already installed, wipe allowed":             {disks: []disk{installed}, selector: DiskSelector{Device: "/dev/vda", Wipe: []string{"/dev/vda"}}, want: "already has Muster installed"},
 		"already installed, plus an empty disk":       {disks: []disk{empty, installed}, want: "already has Muster installed"},
-		"empty disk selected despite an installation": {disks: []disk{empty, installed}, selector: DiskSelector{Device: "/dev/sda"}, want: "/dev/sda"},
+		"empty disk selected despite an installation": {disks: []disk{empty, installed}, selector: DiskSelector{Device: "/dev/disk/by-path/pci-1"}, want: "/dev/sda"},
 		"malformed pattern is literal":                {disks: []disk{empty}, selector: DiskSelector{Device: "/dev/[a"}, want: "matches no disk"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -93,13 +89,88 @@ func TestChoose_AppliesDiskSelectionRule(t *testing.T) {
 		{nil, true},
 		{[]disk{volumes, small}, true},
 		{[]disk{small}, false},
-		{[]disk{empty, nvme}, false},
-		{[]disk{empty, nvme, usb}, false},
+		{[]disk{empty, empty}, false},
+		{[]disk{empty, empty, usb}, false},
 		{[]disk{installed}, false},
 	} {
 		_, err := DiskSelector{}.choose(c.disks, 6*gb)
 		require.Error(t, err)
 		require.Equal(t, c.other, errors.As(err, new(OccupiedError)), "%v", c.disks)
+	}
+}
+
+// Each case runs with the kernel's names in both orders (omni#1090).
+func TestChoose_IsIndependentOfKernelNames(t *testing.T) {
+	const byID = "/dev/disk/by-id/"
+	ssd := func(model string, gigabytes int64) disk {
+		return disk{Device: Device{Model: model, Size: gigabytes * 1e9}}
+	}
+	slow := func(d disk) disk {
+		d.isSlow = true
+		return d
+	}
+	used := func(d disk) disk {
+		d.Contents = []string{"data"}
+		return d
+	}
+	small, large, tiny := ssd("small", 500), ssd("large", 2000), ssd("tiny", 16)
+	installed, usb, busy := used(small), small, small
+	installed.Installed = true
+	usb.Removable = true
+	busy.unusable = ErrInUse
+	for name, c := range map[string]struct {
+		disks  []disk
+		device string
+		wipe   []string
+		want   string // a model
+		err    string
+	}{
+		"smallest":                    {disks: []disk{small, large}, device: "auto", want: "small"},
+		"smallest that is required":   {disks: []disk{tiny, small, large}, want: "small"},
+		"sold as 32 GB":               {disks: []disk{ssd("32", 31), large}, want: "32"},
+		"equal disks":                 {disks: []disk{ssd("b", 500), ssd("a", 500)}, want: "a"},
+		"SSD before a hard disk":      {disks: []disk{slow(small), large}, want: "large"},
+		"hard disks":                  {disks: []disk{tiny, slow(small), slow(large)}, want: "small"},
+		"smallest has data":           {disks: []disk{used(small), large}, want: "large"},
+		"smallest is removable":       {disks: []disk{usb, large}, want: "large"},
+		"smallest is in use":          {disks: []disk{busy, large}, want: "large"},
+		"smallest is installed":       {disks: []disk{installed, large}, err: "already has Muster"},
+		"only empty disk is tiny":     {disks: []disk{tiny, used(large)}, want: "tiny"},
+		"none meets the requirements": {disks: []disk{tiny, ssd("other", 20)}, err: byID + "tiny"},
+
+		"kernel name":                {disks: []disk{small, large}, device: "/dev/nvme0n1", err: byID + "small"},
+		"kernel name, data":          {disks: []disk{small, used(large)}, device: "/dev/nvme0n1", err: "can mean another disk"},
+		"kernel name, installed":     {disks: []disk{installed, large}, device: "/dev/nvme0n1", err: "already has Muster"},
+		"pattern of kernel names":    {disks: []disk{small, large}, device: "/dev/nvme0*", err: "can mean another disk"},
+		"sequence number":            {disks: []disk{small, large}, device: "/dev/disk/by-diskseq/0", err: "can mean another disk"},
+		"kernel name of a sole disk": {disks: []disk{small}, device: "/dev/nvme0n1", want: "small"},
+		"stable name":                {disks: []disk{small, large}, device: byID + "l*", want: "large"},
+		"stable name, data":          {disks: []disk{used(small), large}, device: byID + "small", err: "install.wipe: " + byID + "small"},
+		"pattern matches both":       {disks: []disk{small, large}, device: byID + "*", err: "2 eligible disks"},
+
+		"no wipe":                 {disks: []disk{used(small), used(large)}, err: "install.wipe"},
+		"wipe one":                {disks: []disk{used(small), used(large)}, wipe: []string{byID + "large"}, want: "large"},
+		"wipe both":               {disks: []disk{used(small), used(large)}, wipe: []string{byID + "small", byID + "large"}, err: "2 eligible disks"},
+		"wipe by kernel name":     {disks: []disk{used(small), used(large)}, wipe: []string{"/dev/nvme0n1"}, err: "install.wipe"},
+		"wipe by sequence number": {disks: []disk{used(small), used(large)}, wipe: []string{"/dev/disk/by-diskseq/0"}, err: "install.wipe"},
+		"empty before wiped":      {disks: []disk{used(small), large}, wipe: []string{byID + "small"}, want: "large"},
+		"wiped or tiny":           {disks: []disk{used(small), tiny}, wipe: []string{byID + "small"}, err: "2 eligible disks"},
+		"wipe the selected disk":  {disks: []disk{used(small), large}, device: byID + "small", wipe: []string{byID + "small"}, want: "small"},
+	} {
+		for range 2 {
+			slices.Reverse(c.disks)
+			for i := range c.disks {
+				c.disks[i].Path = fmt.Sprintf("/dev/nvme%dn1", i)
+				c.disks[i].Aliases = []string{fmt.Sprint("/dev/disk/by-diskseq/", i), byID + c.disks[i].Model}
+			}
+			got, err := DiskSelector{Device: c.device, Wipe: c.wipe}.choose(c.disks, 7<<30)
+			if c.err != "" {
+				require.ErrorContains(t, err, c.err, name)
+				continue
+			}
+			require.NoError(t, err, name)
+			require.Equal(t, c.want, got.Model, name)
+		}
 	}
 }
 

@@ -45,6 +45,7 @@ type Device struct {
 type disk struct {
 	Device
 	unusable error // ErrInUse or ErrNotADisk; nil if the disk can be written
+	isSlow   bool  // a hard disk or eMMC, as opposed to an SSD
 }
 
 // listDisks returns the disks of this machine, sorted by name.
@@ -64,7 +65,9 @@ func listDisks() (found []disk, err error) {
 		if err == nil {
 			err = checkInitrdFinds("/", device.Path)
 		}
-		found = append(found, disk{device, err})
+		isRotational := upgrade.SysfsAttribute("/sys/block/"+d.Name(), "queue/rotational") == "1"
+		isSlow := isRotational || strings.HasPrefix(d.Name(), "mmcblk")
+		found = append(found, disk{Device: device, unusable: err, isSlow: isSlow})
 	}
 	return found, nil
 }

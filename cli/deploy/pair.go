@@ -31,7 +31,7 @@ On a node, as root, the configuration is derived from the node's own, without it
 hostname, role and disk, and you are asked to confirm it. Elsewhere, use --config.
 If p2p.join is approval, a master also approves one machine on the LAN for an hour.
 
-If the machine has no empty disk, or several, its disks are listed and you type the name
+If install.device selects no disk, the machine's disks are listed and you type the name
 of the one to erase. --yes never erases a disk: repeat the command with --erase and the
 ID from the list.
 

@@ -48,8 +48,8 @@ func TestZeroTouch_RefusesUnsafeTargetDisks(t *testing.T) {
 			[]string{pathTo("data.raw"), pathTo("small.raw")},
 			[]string{"to allow erasing it, set install.wipe:", "is too small; use a disk of at least"},
 		},
-		"two empty disks": {
-			[]string{pathTo("empty.raw"), pathTo("empty.raw")}, []string{"found 2 eligible disks:", "for example install.device:"},
+		"two empty disks below the requirements": {
+			[]string{pathTo("empty.raw"), pathTo("empty.raw")}, []string{"found 2 eligible disks; set install.device to one of"},
 		},
 		"only the USB drive": {[]string{iso}, []string{"disk is in use:", "alternatively, add another disk"}},
 	} {
