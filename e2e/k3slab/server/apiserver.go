@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -115,16 +116,36 @@ func (s *server) apiServerArgs() []string {
 	}...)
 }
 
-// parseInto parses our arguments and then the user's, which may name a flag with
-// or without its dashes, into a component's flags.
+// parseInto parses our arguments, merged with the user's, into a component's flags.
 func parseInto(sets cliflag.NamedFlagSets, ours, users []string) error {
 	all := pflag.NewFlagSet("", pflag.ContinueOnError)
 	for _, set := range sets.FlagSets {
 		all.AddFlagSet(set)
 	}
-	args := append([]string{}, ours...)
+	return all.Parse(mergeArgs(ours, users))
+}
+
+// mergeArgs follows K3s's pkg/util/args.go. The user may name a flag with or without its dashes. The user's values of a
+// flag add up, and replace ours, unless the first is written as NAME+=VALUE (append) or NAME-=VALUE (prepend).
+func mergeArgs(ours, users []string) []string {
+	args := slices.Clone(ours)
+	isSeen := map[string]bool{}
 	for _, arg := range users {
-		args = append(args, "--"+strings.TrimLeft(arg, "-"))
+		key, value, hasValue := strings.Cut(strings.TrimLeft(arg, "-"), "=")
+		if !hasValue {
+			value = "true"
+		}
+		name := strings.TrimRight(key, "+-")
+		prefix := "--" + name + "="
+		if key == name && !isSeen[name] {
+			args = slices.DeleteFunc(args, func(our string) bool { return strings.HasPrefix(our, prefix) })
+		}
+		isSeen[name] = true
+		if strings.HasSuffix(key, "-") {
+			args = slices.Insert(args, 0, prefix+value)
+		} else {
+			args = append(args, prefix+value)
+		}
 	}
-	return all.Parse(args)
+	return args
 }
