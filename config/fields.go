@@ -393,8 +393,8 @@ var musterFields = []Field{
 	{
 		Key: "k3s.pod_security", Default: "privileged", Choices: []string{"privileged", "baseline"},
 		Description: "`baseline` enforces that [Pod Security Standard](../guides/applications.md#pod-security) outside " +
-			"`kube-system`, and gives containers on all nodes the default seccomp profile. `muster config init` and " +
-			"fleet directories with relays set it.",
+			"`kube-system`, refuses new `externalIPs` in Services, and gives containers on all nodes the default seccomp " +
+			"profile. `muster config init` and fleet directories with relays set it.",
 		KairosNote: "Muster only.", impact: restartsK3s, target: func(c *Config) any { return &c.K3s.PodSecurity },
 	},
 	{

@@ -104,8 +104,8 @@ func (f Field) noteOnChange(before, after *Config) string {
 		return noteDelayedFlags(before, after)
 	case "k3s.pod_security":
 		if after.K3s.HasPodSecurity() {
-			return "pods that violate it keep running, but cannot be replaced; list them with `kubectl label " +
-				"--dry-run=server --overwrite namespace --all pod-security.kubernetes.io/enforce=baseline`"
+			return "Services can get no new externalIPs; pods that violate it keep running, but cannot be replaced; list them " +
+				"with `kubectl label --dry-run=server --overwrite namespace --all pod-security.kubernetes.io/enforce=baseline`"
 		}
 	case "p2p.relays":
 		return noteRelayChange(before, after)

@@ -133,7 +133,8 @@ type Spec struct {
 	// EmbeddedRegistry is ignored while there is a Mirror. K3s would ask its peers first, so any node could answer for
 	// the mirror's tags.
 	EmbeddedRegistry bool
-	// PodSecurity enforces the baseline Pod Security Standard, and makes RuntimeDefault the default seccomp profile.
+	// PodSecurity enforces the baseline Pod Security Standard, refuses new externalIPs in Services, and makes
+	// RuntimeDefault the default seccomp profile.
 	PodSecurity bool
 	// Mirror is the URL of a registry that containerd tries first for every image, or empty. Setting it requires a
 	// restart; clearing it takes effect at the next start.
