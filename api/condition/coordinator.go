@@ -13,7 +13,7 @@ var (
 	})
 	AdmissionPolicyRejected = define(Definition{
 		Code: "AdmissionPolicyRejected", Type: TypeAgentDegraded, Severity: Warning,
-		Message: "Kubernetes rejects the admission policy {policy}, which limits a compromised worker: {error}.",
+		Message: "Kubernetes rejects the admission policy {policy}, which limits a compromised worker or a tenant: {error}.",
 		Remedy:  Advise("If K3s is older than v1.36, upgrade it."),
 	})
 	AdmissionPoliciesOff = define(Definition{

@@ -20,13 +20,15 @@ import (
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
-// The admission policies that limit a compromised worker. Each has a binding of the same name. They run in the API
-// server, so unlike a webhook they depend on no pod.
+// The admission policies that limit a compromised worker or a tenant. Each has a binding of the same name. They run in
+// the API server, so unlike a webhook they depend on no pod.
 const (
 	// agentPolicy limits [upstream.ControllerUser]. It needs Kubernetes 1.30.
 	agentPolicy = "muster-agent-identity"
 	// helmJobPolicy keeps the pods of [upstream.HelmJobPattern] on the masters. It needs Kubernetes 1.36.
 	helmJobPolicy = "muster-helm-jobs"
+	// portPolicy keeps a tenant's LoadBalancers off the ports that the nodes use. It needs Kubernetes 1.30.
+	portPolicy = "muster-reserved-ports"
 )
 
 const admissionPath = "/apis/admissionregistration.k8s.io/v1/"
@@ -37,6 +39,8 @@ var policyPaths = []string{
 	bindingsPath + "/" + agentPolicy,
 	admissionPath + "mutatingadmissionpolicies/" + helmJobPolicy,
 	admissionPath + "mutatingadmissionpolicybindings/" + helmJobPolicy,
+	policiesPath + "/" + portPolicy,
+	bindingsPath + "/" + portPolicy,
 }
 
 //go:embed policies.yaml
@@ -71,9 +75,10 @@ func (c *Cluster) ApplyPolicies(ctx context.Context, masters []string) (rejected
 		}
 		agents, agentsErr := client.applyPolicy(ctx, agentPolicy, objects)
 		jobs, jobsErr := client.applyPolicy(ctx, helmJobPolicy, objects)
-		rejected = append(agents.List(), jobs.List()...)
+		ports, portsErr := client.applyPolicy(ctx, portPolicy, objects)
+		rejected = slices.Concat(agents.List(), jobs.List(), ports.List())
 		hasJobPolicy := jobs.IsZero() && jobsErr == nil
-		return errors.Join(agentsErr, jobsErr, client.deleteHelmPods(ctx, func(p pod) bool {
+		return errors.Join(agentsErr, jobsErr, portsErr, client.deleteHelmPods(ctx, func(p pod) bool {
 			return p.isLeftOnWorker(masters) || (hasJobPolicy && p.predatesPolicy(taints))
 		}))
 	})

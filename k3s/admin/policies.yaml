@@ -86,3 +86,39 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingAdmissionPolicyBinding
 metadata: {name: muster-helm-jobs}
 spec: {policyName: muster-helm-jobs}
+---
+# ServiceLB turns a LoadBalancer's ports into host ports, on every address of every node. Its pods are in kube-system, so
+# Pod Security does not stop them.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: muster-reserved-ports}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules: [{apiGroups: [""], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [services]}]
+    namespaceSelector:
+      matchExpressions:
+      - {key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system]}
+      - {key: pod-security.kubernetes.io/enforce, operator: NotIn, values: [privileged]}
+  matchConditions:
+  - {name: load-balancer, expression: 'object.spec.type == "LoadBalancer"'}
+  - {name: not-admin, expression: '!authorizer.group("").resource("nodes").check("patch").allowed()'}
+  variables:
+  - {name: oldPorts, expression: 'oldObject != null && oldObject.spec.type == "LoadBalancer" ? oldObject.spec.ports : []'}
+  # The system ports but HTTP's; etcd; Muster, mDNS and WireGuard; and K3s, the kubelet and containerd.
+  - name: reserved
+    expression: >-
+      object.spec.ports.filter(p, !(p in variables.oldPorts)).map(p, p.port).filter(port,
+        (port < 1024 && !(port in [80, 443])) || (port >= 2379 && port <= 2383) ||
+        port in [4847, 4848, 4852, 5353, 51820] ||
+        port in [5001, 6443, 6444, 8472, 10010] || (port >= 10248 && port <= 10259))
+  validations:
+  - expression: size(variables.reserved) == 0
+    messageExpression: >-
+      "port " + string(variables.reserved[0]) + " is reserved for the nodes; use another port, or ask an admin to " +
+      "create this Service or to label its namespace pod-security.kubernetes.io/enforce=privileged"
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: muster-reserved-ports}
+spec: {policyName: muster-reserved-ports, validationActions: [Deny]}

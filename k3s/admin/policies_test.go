@@ -91,7 +91,7 @@ func TestApplyPolicies_ReportsRejectedPolicyAndContinues(t *testing.T) {
 	require.NoError(t, err)
 	want := condition.AdmissionPolicyRejected.New("policy", helmJobPolicy, "error", "404 Not Found")
 	require.Equal(t, want.List(), rejected)
-	require.Len(t, s.applied, 2)
+	require.Len(t, s.applied, 4)
 	require.Equal(t, []string{"helm-install-ended-on-worker", "helm-delete-failed-on-worker"}, s.deleted)
 
 	rejected, err = applyPoliciesTo(t, &policyServer{mutatingStatus: http.StatusTooManyRequests})

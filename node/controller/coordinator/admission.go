@@ -22,9 +22,9 @@ const (
 	maxPolicyAttempts = 5
 )
 
-// AdmissionPolicies maintains the admission policies that limit a compromised worker. The node that initialises a
-// cluster applies them first, and then the coordinator. A master with [PoliciesOffFile] removes them itself, so that it
-// needs neither a quorum nor a K3s that stays up.
+// AdmissionPolicies maintains the admission policies that limit a compromised worker or a tenant. The node that
+// initialises a cluster applies them first, and then the coordinator. A master with [PoliciesOffFile] removes them itself,
+// so that it needs neither a quorum nor a K3s that stays up.
 type AdmissionPolicies struct {
 	controller.Env
 
