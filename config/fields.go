@@ -502,7 +502,7 @@ var musterFields = []Field{
 		impact:     atCommit, target: func(c *Config) any { return &c.Upgrade.drainTimeout },
 	},
 	{
-		Key: "upgrade.wait_for", Unit: "apiVersion, kind, for, and optionally namespace and name or selector",
+		Key: "upgrade.wait_for", Unit: "apiVersion, kind, namespace, for, and optionally name or selector",
 		Description: "[Gates](../guides/rollouts.md#gates): conditions on Kubernetes objects, as for `kubectl wait`. No " +
 			"node begins a planned reboot while one fails, cannot be read or matches nothing.",
 		KairosNote: "Muster only.",

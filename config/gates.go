@@ -20,11 +20,15 @@ const (
 	maxGateValueLength = 253 // bytes
 )
 
+const allNamespaces = "*"
+
 var (
 	requiredGateKeys = []string{"apiVersion", "kind", "for"}
 	// gatePathSegment matches the values that become part of a URL.
 	gatePathSegment = regexp.MustCompile(`^[A-Za-z0-9][\w.:-]*$`)
 	gateAPIVersion  = regexp.MustCompile(`^([a-z0-9][a-z0-9.-]*/)?v[0-9][a-z0-9]*$`)
+	// clusterScopedKinds need no namespace. Only the cluster knows the scope of every kind, so the others take "*".
+	clusterScopedKinds = []string{"v1 Node", "v1 Namespace", "v1 PersistentVolume"}
 )
 
 func (d *decoder) decodeGates(key string, n *tree.Node) (all rollout.Gates) {
@@ -52,6 +56,12 @@ func (d *decoder) decodeGates(key string, n *tree.Node) (all rollout.Gates) {
 			d.Errorf(item.Origin, path, "must be a map with the keys %s", strings.Join(requiredGateKeys, ", "))
 		} else if g.Name != "" && g.Selector != "" {
 			d.Errorf(item.Origin, path, "must have a name or a selector, not both")
+		} else if item.Get("namespace") == nil && !slices.Contains(clusterScopedKinds, g.APIVersion+" "+g.Kind) {
+			d.Errorf(item.Origin, path, `needs a namespace, or any tenant's object could block reboots; write `+
+				`namespace: "*" for all namespaces, or for a cluster-scoped kind`)
+		}
+		if g.Namespace == allNamespaces {
+			g.Namespace = ""
 		}
 		all = append(all, g)
 	}
@@ -77,6 +87,7 @@ func checkGateValue(key, text string) string {
 		}
 	case key == "kind" && strings.EqualFold(text, "Secret"):
 		return "must not be Secret, because every node and viewer sees the value that a gate waits for"
+	case key == "namespace" && text == allNamespaces:
 	case !gatePathSegment.MatchString(text):
 		return "must be a name as in Kubernetes"
 	}

@@ -23,7 +23,9 @@ func parseGates(list string) (*Config, error) {
 }
 
 func TestGates_AreDecoded(t *testing.T) {
-	c, err := parseGates(longhornGate + "\n    - {apiVersion: v1, kind: Pod, selector: app=db, for: condition=Ready}")
+	c, err := parseGates(longhornGate + `
+    - {apiVersion: v1, kind: Pod, namespace: "*", selector: app=db, for: condition=Ready}
+    - {apiVersion: v1, kind: Node, for: condition=Ready}`)
 	require.NoError(t, err)
 	require.Equal(t, rollout.Gates{
 		{
@@ -31,6 +33,7 @@ func TestGates_AreDecoded(t *testing.T) {
 			For: "jsonpath={.status.robustness}=healthy|unknown",
 		},
 		{APIVersion: "v1", Kind: "Pod", Selector: "app=db", For: "condition=Ready"},
+		{APIVersion: "v1", Kind: "Node", For: "condition=Ready"},
 	}, c.Upgrade.Gates)
 }
 
@@ -53,6 +56,12 @@ func TestGates_RejectMistakesWithTheirPosition(t *testing.T) {
 
 		longhornGate + "\n      selector: a b":                "8:17: upgrade.wait_for[0].selector",
 		longhornGate + "\n      selector: a=b\n      name: c": "not both",
+
+		"[{apiVersion: v1, kind: Pod, for: condition=Ready}]":                   "needs a namespace",
+		"[{apiVersion: v1, kind: Pod, name: db, for: condition=Ready}]":         "needs a namespace",
+		"[{apiVersion: longhorn.io/v1beta2, kind: Node, for: condition=Ready}]": "needs a namespace",
+		replace("longhorn-system", `""`):                                        "6:18: upgrade.wait_for[0].namespace",
+		replace("longhorn-system", `"long*"`):                                   "6:18: upgrade.wait_for[0].namespace",
 	} {
 		_, err := parseGates(list)
 		require.ErrorContains(t, err, want, list)
@@ -61,7 +70,7 @@ func TestGates_RejectMistakesWithTheirPosition(t *testing.T) {
 
 func FuzzGates(f *testing.F) {
 	f.Add(longhornGate)
-	f.Add("[{apiVersion: v1, kind: Pod, name: a, for: condition=Ready=False}]")
+	f.Add("[{apiVersion: v1, kind: Pod, namespace: a, name: a, for: condition=Ready=False}]")
 	f.Fuzz(func(t *testing.T, list string) {
 		c, err := parseGates(list)
 		if err != nil {

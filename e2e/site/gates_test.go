@@ -20,7 +20,8 @@ func TestLongGates_HoldRebootsWithoutLeaseOrCordon(t *testing.T) {
 	config := newConfig(t)
 	config.Extra = map[string]any{
 		"upgrade.wait_for": []any{map[string]any{
-			"apiVersion": "v1", "kind": "ConfigMap", "selector": "volume", "for": "jsonpath={.data.robustness}=healthy|unknown",
+			"apiVersion": "v1", "kind": "ConfigMap", "namespace": "*", "selector": "volume",
+			"for": "jsonpath={.data.robustness}=healthy|unknown",
 		}},
 		"stages": map[string]any{"muster.restart": []any{map[string]any{"commands": []string{"test -e /usr/local/backed-up"}}}},
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-const gateText = "upgrade.wait_for: [{apiVersion: v1, kind: Pod, for: condition=Ready}]\n"
+const gateText = "upgrade.wait_for: [{apiVersion: v1, kind: Pod, namespace: shop, for: condition=Ready}]\n"
 
 var skipGates = api.RolloutRequest{Action: api.RolloutResume, SkipGates: true}
 
