@@ -5,7 +5,6 @@
 package helm
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -19,6 +18,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // ID identifies a release.
@@ -99,11 +100,13 @@ func (s *session) run(
 	}
 	args := []string{command, chart.Name, archive, "--namespace", chart.Namespace, "--values", defaults}
 	args = append(append(args, "--values", "-"), flags...)
-	var stderr bytes.Buffer
+	stdout := process.Buffer{Limit: process.MaxOutputSize}
+	stderr := process.Buffer{Limit: process.MaxMessageSize}
 	runCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	cmd := exec.CommandContext(runCtx, s.binary, args...)
 	cmd.Stdin = strings.NewReader(chart.Values)
+	cmd.Stdout = &stdout
 	cmd.Stderr = &stderr
 	// Root's plugins, HELM_* variables and proxies must not change the result.
 	cmd.Env = []string{"HOME=" + s.Dir, "KUBECONFIG=" + s.Kubeconfig}
@@ -119,7 +122,10 @@ func (s *session) run(
 			return nil, err
 		}
 	}
-	out, err := cmd.Output()
+	err = cmd.Run()
+	if err == nil && stdout.IsTruncated() {
+		err = process.ErrOutputTooLarge
+	}
 	if err := cmp.Or(ctx.Err(), waitForPostRenderer()); err != nil {
 		return nil, err
 	}
@@ -137,7 +143,7 @@ func (s *session) run(
 	if err != nil {
 		return nil, fmt.Errorf("run helm: %w", err)
 	}
-	return out, nil
+	return []byte(stdout.String()), nil
 }
 
 // secrets returns all values that must be redacted, as a stream of YAML documents.

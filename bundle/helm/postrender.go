@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"maps"
 	"os"
@@ -14,6 +15,8 @@ import (
 	"reflect"
 
 	"k8s.io/apimachinery/pkg/util/yaml"
+
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // postRenderer receives the manifest that Helm is about to apply, hooks included, and returns what to apply instead.
@@ -57,7 +60,12 @@ func (p postRenderer) attach(cmd *exec.Cmd) (wait func() error, err error) {
 	result := make(chan error, 1)
 	go func() {
 		defer output.Close()
-		manifest, err := bufio.NewReader(input).ReadBytes(0)
+		manifest, err := bufio.NewReader(io.LimitReader(input, process.MaxOutputSize)).ReadBytes(0)
+		if err != nil && len(manifest) == process.MaxOutputSize {
+			_ = input.Close() // ends the plugin, and so Helm
+			result <- fmt.Errorf("render the chart: %w", process.ErrOutputTooLarge)
+			return
+		}
 		if err != nil { // Helm has exited without a manifest
 			result <- nil
 			return

@@ -1,9 +1,12 @@
 package helm
 
 import (
+	"os/exec"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/process"
 )
 
 func TestEditManifest_RewritesOnlyWhatChanges(t *testing.T) {
@@ -20,4 +23,13 @@ items:
 	require.NoError(t, err)
 	require.Len(t, objects, 2)
 	require.Equal(t, "post-upgrade", objects[1].GetAnnotations()[hookEvents])
+}
+
+func TestPostRenderer_RefusesEndlessManifest(t *testing.T) {
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", "yes >&3; cat <&4")
+	cmd.Dir = t.TempDir()
+	wait, err := postRenderer(func(manifest []byte) ([]byte, error) { return manifest, nil }).attach(cmd)
+	require.NoError(t, err)
+	require.NoError(t, cmd.Run())
+	require.ErrorIs(t, wait(), process.ErrOutputTooLarge)
 }

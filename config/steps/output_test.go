@@ -1,11 +1,13 @@
 package steps
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -50,4 +52,13 @@ func TestSaveFailure_ReplacesDamagedFileAndKeepsLatest(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, all, maxFailures)
 	require.Equal(t, "1", all[0].Output)
+}
+
+func TestSystemShell_KeepsOnlyEndOfOutputInMemory(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	out, err := systemShell{}.Run(ctx, `head -c 64M /dev/zero; echo end
+		until [ "$(stat -L -c %b /proc/$$/fd/1)" -lt 16384 ]; do sleep 0.01; done`) // 8 MiB
+	require.NoError(t, err)
+	require.True(t, strings.HasSuffix(out, "end\n"))
 }

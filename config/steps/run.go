@@ -14,7 +14,9 @@ import (
 	"os/exec"
 	"reflect"
 	"slices"
+	"sync"
 	"syscall"
+	"time"
 
 	"github.com/mudler/yip/pkg/executor"
 	"github.com/mudler/yip/pkg/logger"
@@ -250,7 +252,12 @@ func (systemShell) Run(ctx context.Context, line string) (string, error) {
 	output := os.NewFile(uintptr(fd), "output")
 	defer output.Close() // read-only
 	cmd.Stdout, cmd.Stderr = output, output
+	exited := make(chan struct{})
+	var trimming sync.WaitGroup
+	trimming.Go(func() { trimOutput(output, exited) })
 	err = cmd.Run()
+	close(exited)
+	trimming.Wait()
 	// A background process may write indefinitely. Seal the file, so that its writes fail from now on.
 	if _, e := unix.FcntlInt(output.Fd(), unix.F_ADD_SEALS, unix.F_SEAL_GROW); e != nil {
 		err = errors.Join(err, fmt.Errorf("seal command output: %w", e))
@@ -262,6 +269,21 @@ func (systemShell) Run(ctx context.Context, line string) (string, error) {
 
 // maxOutput limits the captured output of a command, in bytes from its end.
 const maxOutput = 1 << 20
+
+// trimOutput repeatedly frees the memory of all but the last [maxOutput] bytes of a file, until exited is closed.
+func trimOutput(output *os.File, exited <-chan struct{}) {
+	for tick := time.Tick(20 * time.Millisecond); ; {
+		select {
+		case <-exited:
+			return
+		case <-tick:
+		}
+		if info, err := output.Stat(); err == nil && info.Size() > maxOutput {
+			const punchHole = unix.FALLOC_FL_PUNCH_HOLE | unix.FALLOC_FL_KEEP_SIZE
+			_ = unix.Fallocate(int(output.Fd()), punchHole, 0, info.Size()-maxOutput) // tmpfs supports it
+		}
+	}
+}
 
 // console runs the commands of yip's actions.
 type console struct {

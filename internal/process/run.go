@@ -3,6 +3,7 @@ package process
 import (
 	"context"
 	"fmt"
+	"io"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -27,27 +28,35 @@ func (e *Error) Unwrap() error { return e.Err }
 
 // Run runs a program to completion and discards its standard output. Errors are those of [Output].
 func Run(ctx context.Context, name string, args ...string) error {
-	_, err := Output(ctx, name, args...)
-	return err
+	return run(ctx, "", nil, name, args)
 }
 
 // Output runs a program to completion and returns its standard output, even if it fails. The error is an [*Error]. It
-// wraps the context's error if the context is done.
+// wraps the context's error if the context is done, or [ErrOutputTooLarge].
 func Output(ctx context.Context, name string, args ...string) (string, error) {
 	return Pipe(ctx, "", name, args...)
 }
 
 // Pipe is like [Output], and writes stdin to the program's standard input.
 func Pipe(ctx context.Context, stdin, name string, args ...string) (string, error) {
-	var stderr strings.Builder
+	stdout := Buffer{Limit: MaxOutputSize}
+	err := run(ctx, stdin, &stdout, name, args)
+	if err == nil && stdout.IsTruncated() {
+		err = &Error{Command: filepath.Base(name), Err: ErrOutputTooLarge}
+	}
+	return stdout.String(), err
+}
+
+func run(ctx context.Context, stdin string, stdout io.Writer, name string, args []string) error {
+	stderr := Buffer{Limit: MaxMessageSize}
 	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), &stderr
-	stdout, err := cmd.Output()
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), stdout, &stderr
+	err := cmd.Run()
 	if err == nil {
-		return string(stdout), nil
+		return nil
 	}
 	if ctx.Err() != nil {
 		err = ctx.Err() // more useful than "signal: killed"
 	}
-	return string(stdout), &Error{Command: filepath.Base(name), Stderr: strings.TrimSpace(stderr.String()), Err: err}
+	return &Error{Command: filepath.Base(name), Stderr: strings.TrimSpace(stderr.String()), Err: err}
 }

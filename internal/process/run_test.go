@@ -34,3 +34,16 @@ func TestRun_WrapsTheCause(t *testing.T) {
 	go cancel()
 	require.ErrorIs(t, Run(ctx, "sleep", "3600"), context.Canceled)
 }
+
+func TestOutput_IsBounded(t *testing.T) {
+	const flood = "head -c 40M /dev/zero"
+	stdout, err := Output(t.Context(), "sh", "-c", flood)
+	require.ErrorIs(t, err, ErrOutputTooLarge)
+	require.Equal(t, MaxOutputSize, len(stdout))
+
+	require.NoError(t, Run(t.Context(), "sh", "-c", flood))
+
+	var failure *Error
+	require.ErrorAs(t, Run(t.Context(), "sh", "-c", flood+" >&2; false"), &failure)
+	require.Equal(t, MaxMessageSize, len(failure.Stderr))
+}

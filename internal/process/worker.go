@@ -56,7 +56,7 @@ func RunWorker(ctx context.Context, command string, request []byte, receive func
 	if err != nil {
 		return err
 	}
-	var stderr prefixWriter
+	stderr := Buffer{Limit: maxStderrSize}
 	cmd.Stderr, cmd.Cancel, cmd.WaitDelay = &stderr, stdin.Close, cleanupTimeout
 	if err := startLowPriority(cmd); err != nil {
 		return &Error{Command: command, Err: err}
@@ -75,7 +75,7 @@ func RunWorker(ctx context.Context, command string, request []byte, receive func
 	case wasKilled(cmd.ProcessState):
 		err = ErrKilled
 	}
-	firstLine, _, _ := strings.Cut(string(stderr), "\n")
+	firstLine, _, _ := strings.Cut(stderr.String(), "\n")
 	return &Error{Command: command, Stderr: firstLine, Err: err}
 }
 
@@ -118,14 +118,6 @@ func wasKilled(state *os.ProcessState) bool {
 	}
 	status, ok := state.Sys().(syscall.WaitStatus)
 	return ok && status.Signal() == unix.SIGKILL
-}
-
-// prefixWriter keeps the first maxStderrSize bytes.
-type prefixWriter []byte
-
-func (w *prefixWriter) Write(p []byte) (int, error) {
-	*w = append(*w, p[:min(len(p), maxStderrSize-len(*w))]...)
-	return len(p), nil
 }
 
 // startLowPriority starts cmd with niceValue and timerSlack. Linux keeps both settings per thread, and a Go program has

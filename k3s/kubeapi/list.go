@@ -22,11 +22,29 @@ const (
 
 var errNotAList = errors.New("the response is not a list")
 
-// List returns the objects that [Each] yields. Use Each where a tenant can add objects and T would keep their bulk,
-// such as annotations.
+// maxListSize limits the JSON that [List] holds, in bytes.
+const maxListSize = 4 * MaxObjectSize
+
+// List returns the objects that [Each] yields, and fails if they exceed 64 MiB in all. Use Each where a tenant can add
+// objects, and must not be able to cause that error.
 func List[T any](ctx context.Context, c *Client, path, labelSelector, accept string) (all []T, err error) {
-	if err := Each(ctx, c, path, labelSelector, accept, func(item T) { all = append(all, item) }); err != nil {
+	var size int
+	var itemErr error
+	err = Each(ctx, c, path, labelSelector, accept, func(text json.RawMessage) {
+		if size += len(text); size > maxListSize {
+			itemErr = fmt.Errorf("its objects exceed %d MiB; delete some", maxListSize>>20)
+		}
+		if itemErr == nil {
+			var item T
+			itemErr = Decode(text, &item)
+			all = append(all, item)
+		}
+	})
+	if err != nil {
 		return nil, err
+	}
+	if itemErr != nil {
+		return nil, fmt.Errorf("read %s: %w", path, itemErr)
 	}
 	return all, nil
 }

@@ -161,3 +161,9 @@ func BenchmarkEach_2000PodsOf20kB(b *testing.B) {
 		require.Len(b, names, 2000)
 	}
 }
+
+func TestList_HoldsAtMost64MiB(t *testing.T) {
+	c, _ := open(t, servePages(65, `"spec":"`+strings.Repeat("a", 1<<20)+`"`))
+	_, err := kubeapi.List[json.RawMessage](t.Context(), c, "/pods", "", kubeapi.WholeObjects)
+	require.ErrorContains(t, err, "exceed 64 MiB")
+}

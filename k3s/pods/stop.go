@@ -9,6 +9,7 @@ import (
 	"io"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -22,7 +23,6 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/muster-edge/muster/internal/boltfile"
-	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
@@ -182,7 +182,8 @@ func (m Machine) stopContainer(ctx context.Context, c *container) error {
 		hookCtx, cancel := context.WithDeadline(ctx, deadline.Add(-minSignalTime))
 		defer cancel()
 		args := append([]string{"--root", shimStateDir, "exec", c.id}, hook.Exec.Command...)
-		_ = process.Run(hookCtx, runc[0], args...) // the kubelet goes on, too
+		// The hook is the tenant's, so its output goes to /dev/null. The kubelet ignores a failure, too.
+		_ = exec.CommandContext(hookCtx, runc[0], args...).Run()
 	}
 	if signalAndWait(ctx, c.pid, parseSignal(c.Metadata.StopSignal)) == nil {
 		return nil

@@ -79,6 +79,20 @@ func TestStop_KillsAndNamesPodAtDeadline(t *testing.T) {
 	require.NoError(t, m.Stop(t.Context(), All))
 }
 
+func TestStop_DiscardsOutputOfPreStopHook(t *testing.T) {
+	m := Machine{Root: t.TempDir(), BinariesDir: "/bin"}
+	runc := m.Root + "/bin/current/bin/runc"
+	require.NoError(t, os.MkdirAll(filepath.Dir(runc), 0o700))
+	require.NoError(t, os.WriteFile(runc, []byte(`#!/bin/sh
+		outputs=$(readlink /proc/$$/fd/1 /proc/$$/fd/2); echo $5 $outputs >"$0.log"`), 0o700))
+	startContainer(t, m, "shop", ":",
+		`"Config": {"annotations": {"io.kubernetes.container.preStopHandler": "{\"exec\": {\"command\": [\"yes\"]}}"}}`)
+	require.NoError(t, m.Stop(t.Context(), All))
+	log, err := os.ReadFile(runc + ".log")
+	require.NoError(t, err)
+	require.Equal(t, "yes /dev/null /dev/null\n", string(log))
+}
+
 func TestApplications_ExcludeProvidersOfStorageAndNetwork(t *testing.T) {
 	const privileged = `"process": {"capabilities": {"bounding": ["CAP_SYS_ADMIN"]}},`
 	var all []*container
