@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"path/filepath"
 
 	"github.com/libp2p/go-libp2p/core/network"
 
@@ -18,7 +19,7 @@ func (m *siteMember) shutdownController() controller.Controller {
 	a := m.agent
 	m.shutdown = &shutdown.Controller{
 		Env: m.env(), Site: m.watch, Raft: m.ledger, Mesh: shutdownMesh{a}, Host: a.opts.Power, Loop: a.loop, Pods: m.drainer,
-		Tiebreaker: m.tiebreaker, Duties: m.restart,
+		Tiebreaker: m.tiebreaker, Duties: m.restart, MarkerFile: filepath.Join(a.opts.RunDir, "shutdown.json"),
 	}
 	a.host.Handle(shutdown.Protocol, p2p.AccessMember, func(s network.Stream) {
 		m.shutdown.Serve(site.NodeID(s.Conn().RemotePeer()), s)

@@ -10,4 +10,5 @@ func TestBaseline_FormatsAreCompatible(t *testing.T) {
 	b := baselinetest.Open(t)
 	b.JSON("protocol "+string(Protocol)+" order", order{})
 	b.JSON("protocol "+string(Protocol)+" report", report{})
+	b.JSON("file shutdown.json", marker{})
 }

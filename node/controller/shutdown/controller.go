@@ -5,8 +5,8 @@
 // before any begins the third, because a volume may be served by another node. No K3s runs by then, so nothing fails over
 // while the machines go down.
 //
-// A shutdown needs no quorum, and is stored nowhere. A master orders it over a live, authenticated stream ([Protocol]), so
-// no order can be replayed or outlast a boot. Only [site.Facts.ShutDown] remains, until the node's agent starts again.
+// A shutdown needs no quorum, and is stored on no disk. A master orders it over a live, authenticated stream ([Protocol]),
+// so no order can be replayed or outlast a boot. Only [site.Facts.ShutDown] remains, until the node boots again.
 package shutdown
 
 import (
@@ -54,6 +54,8 @@ type Controller struct {
 	Pods interface {
 		Drain(ctx context.Context, s *site.Snapshot, state *admin.DrainState) condition.Condition
 	}
+	// MarkerFile records a shutdown for the next agent. It must be in a directory that does not survive a boot.
+	MarkerFile string
 
 	current atomic.Pointer[progress] // nil until there is an order
 }
@@ -111,6 +113,7 @@ func (c *Controller) stopApplications(ctx context.Context, timeout time.Duration
 func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	p := c.current.Load()
 	if p == nil {
+		c.resume()
 		return controller.Result{}, nil
 	}
 	ctx = context.WithoutCancel(ctx) // a restart of the agent must not cut the grace periods short
@@ -119,6 +122,7 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controlle
 }
 
 func (c *Controller) stopPods(ctx context.Context, s *site.Snapshot, p *progress) {
+	c.mark(p)
 	if p.scope == scopeNode {
 		c.drain(ctx, s, time.Until(p.deadline)/2)
 	}

@@ -40,11 +40,12 @@ type machine struct {
 }
 
 // newSite returns the master "m" and the worker "w".
-func newSite() (master, worker *machine) {
+func newSite(t *testing.T) (master, worker *machine) {
 	peers := map[roles.NodeID]*machine{}
 	for _, id := range []roles.NodeID{"m", "w"} {
 		m := &machine{id: id, peers: peers, start: time.Now()}
 		m.Controller = &Controller{Env: controllertest.Env(nil), Site: m, Raft: m, Mesh: m, Host: m, Loop: m, Pods: m, Tiebreaker: m, Duties: m}
+		m.MarkerFile = t.TempDir() + "/shutdown.json"
 		peers[id] = m
 	}
 	return peers["m"], peers["w"]
@@ -119,7 +120,7 @@ var wholeSite = api.ShutdownRequest{Site: true, Timeout: time.Minute, Confirm: t
 func TestShutdown_KeepsStorageUntilAllApplicationsHaveStopped(t *testing.T) {
 	for slow := range 2 {
 		synctest.Test(t, func(t *testing.T) {
-			master, worker := newSite()
+			master, worker := newSite(t)
 			both := []*machine{master, worker}
 			both[slow].stopTime = 20 * time.Second
 			result, err := master.Request(t.Context(), wholeSite)
@@ -143,7 +144,7 @@ func TestShutdown_ReportsAndOutlastsFailedNode(t *testing.T) {
 		"off 13s":  func(w *machine) { delete(w.peers, w.id) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			master, worker := newSite()
+			master, worker := newSite(t)
 			fail(worker)
 			result, err := master.Request(t.Context(), wholeSite)
 			require.NoError(t, err)
@@ -157,7 +158,7 @@ func TestShutdown_ReportsAndOutlastsFailedNode(t *testing.T) {
 
 func TestShutdown_OutlastsSilentMasterAndIgnoresDuplicate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		master, worker := newSite()
+		master, worker := newSite(t)
 		for range 2 {
 			require.Empty(t, master.send(t.Context(), "w", order{time.Minute}))
 		}
@@ -168,7 +169,7 @@ func TestShutdown_OutlastsSilentMasterAndIgnoresDuplicate(t *testing.T) {
 
 func TestShutdown_WorkerCannotShutOthersDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		master, worker := newSite()
+		master, worker := newSite(t)
 		_, err := worker.Request(t.Context(), wholeSite)
 		require.ErrorIs(t, err, api.ErrRefused)
 		require.NotEmpty(t, worker.send(t.Context(), "m", order{time.Minute}))
@@ -179,7 +180,7 @@ func TestShutdown_WorkerCannotShutOthersDown(t *testing.T) {
 
 func TestShutdown_OfNodeNeedsConfirmationOnlyForQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		master, worker := newSite()
+		master, worker := newSite(t)
 		req := api.ShutdownRequest{Timeout: time.Minute, Confirm: true}
 		_, err := master.Request(t.Context(), req)
 		require.ErrorIs(t, err, api.ErrRefused)
@@ -198,11 +199,32 @@ func TestShutdown_OfNodeNeedsConfirmationOnlyForQuorum(t *testing.T) {
 
 func TestShutdown_OutlastsHandoverThatHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, worker := newSite()
+		_, worker := newSite(t)
 		worker.handoverTime = 24 * time.Hour
 		_, err := worker.Request(t.Context(), api.ShutdownRequest{Timeout: time.Minute, Confirm: true})
 		require.NoError(t, err)
 		settle()
 		require.Equal(t, []string{"handover 0s", "applications 30s", "system 30s", "off 33s"}, worker.steps)
+	})
+}
+
+func TestShutdown_IsResumedAfterAgentIsKilled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		master, killed := newSite(t)
+		_, next := newSite(t)
+		next.MarkerFile = killed.MarkerFile
+		s, _ := next.Snapshot()
+		_, err := next.Reconcile(t.Context(), s)
+		require.NoError(t, err)
+		synctest.Wait()
+		require.Empty(t, next.steps, "there is no order yet")
+
+		killed.stopTime = 20 * time.Second
+		_, err = master.Request(t.Context(), wholeSite)
+		require.NoError(t, err)
+		_, err = next.Reconcile(t.Context(), s)
+		require.NoError(t, err)
+		settle()
+		require.Equal(t, []string{"applications 20s", "system 1m0s", "off 1m3s"}, next.steps)
 	})
 }
