@@ -30,7 +30,7 @@ func TestAdvice_NeverRepeatsFormatOfSecondDisk(t *testing.T) {
 		require.NotRegexp(t, "initramfs|boot stage|runcmd", advice)
 	}
 	require.Contains(t, warningsByKey(t, "stages:\n  initramfs"+steps)["stages.initramfs[0].commands[0]"], "data_disk")
-	require.Empty(t, warningsByKey(t, "data_disk: {path: /data}\ninstall: {bind_mounts: [/data]}"))
+	require.Empty(t, warningsByKey(t, testSite+"data_disk: {path: /data}\ninstall: {bind_mounts: [/data]}"))
 }
 
 // Another published file has its K3s settings in a file that the installer writes.
@@ -77,4 +77,55 @@ func TestParse_WarnsAboutFormattingWithoutCondition(t *testing.T) {
 	}
 	assert.True(t, warns("runcmd: [[mkfs.ext4, /dev/sdb]]"))
 	assert.True(t, warns("stages.boot: [{layout: {device: {path: /dev/sdb}, add_partitions: [{fsLabel: A}]}}]"))
+}
+
+// A published Kairos file writes a K3s drop-in once. It was gone after the second boot.
+func TestAdvice_NamesWhatOneTimeStepLoses(t *testing.T) {
+	const dropIn = "/etc/rancher/k3s/config.yaml.d/10-names.yaml"
+	advice := func(step string) string { return warningsByKey(t, "stages.boot: [{"+step+"}]")["stages.boot[0]"] }
+	for _, guard := range []string{"if: '[ ! -f /oem/.done ]'", "if: '! test -e /oem/.done'", "if_files: {none: [/oem/.done]}"} {
+		for _, part := range []string{"echo x >" + dropIn, "cp /oem/a " + dropIn, "echo x | tee -a " + dropIn} {
+			assert.Contains(t, advice(guard+", commands: ['"+part+"', touch /oem/.done]"), dropIn, guard)
+			assert.Empty(t, advice("commands: ['"+part+"', touch /oem/.done]"), "following the advice")
+		}
+		assert.Contains(t, advice(guard+", files: [{path: "+dropIn+", content: 'a: b'}, {path: /oem/.done}]"), dropIn)
+		assert.Contains(t, advice(guard+", sysctl: {vm.swappiness: '1'}, commands: [touch /oem/.done]"), "sysctl")
+		for _, part := range []string{
+			"echo x >/var/lib/rancher/k3s/server/manifests/a.yaml", "cp /etc/hosts /usr/local/hosts", "date >/dev/null",
+		} {
+			assert.Empty(t, advice(guard+", commands: ['"+part+"', touch /oem/.done]"), part)
+		}
+		assert.Empty(t, advice(guard+", commands: ['echo x >"+dropIn+"']"), "nothing creates the marker")
+	}
+	assert.Empty(t, advice("if: '[ ! -f /etc/a ]', commands: ['date >/etc/a']"), "it runs on every boot")
+}
+
+func TestAdvice_NamesFilesThatNothingReads(t *testing.T) {
+	advice := func(name string) string {
+		const files = "[{path: %s, content: x, permissions: 0644}, {path: /etc/systemd/network/10-lan.network, content: x}]"
+		return warningsByKey(t, fmt.Sprintf("stages.initramfs: [{files: "+files+"}]", name))["stages.initramfs[0].files[0].path"]
+	}
+	assert.Contains(t, advice("/etc/systemd/network/20-dhcp.network.d/mtu.conf"), "80-muster-ethernet.network.d")
+	assert.Empty(t, advice("/etc/systemd/network/80-muster-ethernet.network.d/mtu.conf"))
+	assert.Empty(t, advice("/etc/systemd/network/10-lan.network.d/mtu.conf"))
+	assert.Contains(t, advice("/var/lib/connman/default.config"), "systemd-networkd")
+	assert.Contains(t, advice("/etc/sysconfig/k3s"), "k3s.env")
+}
+
+func TestAdvice_LeadsFromOtherFormatsToMustersKeys(t *testing.T) {
+	for text, want := range map[string]string{
+		"k3os: {k3s_args: [server]}":                       "k3s.enabled: true",
+		"k3os: {server_url: 'https://a:6443'}":             "p2p.network_token",
+		"k3os: {taints: ['a=b:NoSchedule']}":               "row of nodes",
+		"tls-san: [k8s.example]":                           "--tls-san=VALUE in k3s.args",
+		"kubelet-arg: [max-pods=50]":                       "k3s-agent.args",
+		"cluster-init: true":                               "p2p.masters",
+		"runcmd: ['curl -sfL https://get.k3s.io | sh -']":  "k3s.enabled: true",
+		"k3s.enabled: true\nkubevip.eip: 10.43.3.100":      "--service-cidr",
+		"k3s: {enabled: true, args: [agent, --debug]}":     "k3s-agent.args",
+		"k3s: {args: [--disable=traefik]}":                 "k3s.enabled: true",
+		"p2p.network_token: b3RwOg\nk3s-agent.enabled: on": "p2p.role: worker",
+	} {
+		assert.Contains(t, fmt.Sprint(warningsByKey(t, text)), want, text)
+	}
 }

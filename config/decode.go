@@ -96,7 +96,7 @@ func (d *decoder) reportUnknownKey(path string, b *keyNode, e tree.Entry) {
 		d.Warnf(e.Origin, path+"."+tree.SafeKey(e.Key), "has no effect: only ca_certs.trusted is supported")
 		return
 	}
-	d.Errorf(e.Origin, path+"."+tree.SafeKey(e.Key), "unknown key")
+	d.Errorf(e.Origin, path+"."+tree.SafeKey(e.Key), tree.UnknownKey)
 }
 
 // findMisplacedKey returns the full path of key if exactly one block has it, such as p2p.vpn.create for create.

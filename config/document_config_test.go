@@ -79,6 +79,13 @@ func Document(w io.Writer) error {
 		}
 		writeRest(&out, b.Name)
 	}
+	var limits items
+	for _, l := range allLimits(defaults()) {
+		limits.add(linkGuides(l.advice)+".", strings.Fields(l.inputs)...)
+	}
+	limits.write(&out, "When a setting has no effect", "Muster warns about these keys and K3s flags in the situation that "+
+		"follows them. Only the command that installs a machine reports those that depend on the way of installing. "+
+		"A package installation also ignores `users`, `write_files`, `runcmd`, mounts and the boot stages.")
 	const reason = " must not contain these, because Muster sets or relies on them."
 	reserved(flags.Reserved, flags.WithDashes).write(&out, "Reserved K3s flags", "`k3s.args` and `k3s-agent.args`"+reason)
 	same := func(name string) string { return name }

@@ -32,7 +32,8 @@ alternative and rejects settings that cannot work. This page covers every Kairos
   [migrate](../guides/migrate-from-kairos.md).
 - **Files without ~#cloud-config~** in ~/oem~ have their ~stages~ applied, but fail validation.
 - **Stages and ~runcmd~ run on every boot**, as in Kairos but unlike cloud-init. To run a step once, combine
-  ~if_files: {none: [/usr/local/done]}~ with ~commands: […, touch /usr/local/done]~.
+  ~if_files: {none: [/usr/local/done]}~ with ~commands: […, touch /usr/local/done]~. Such a step must write only
+  [persistent paths](../guides/install.md#persistent-paths), which most of ~/etc~ is not.
 `)
 
 var kairosTemplates = withBackticks(`

@@ -37,7 +37,8 @@ func (r rules) checkK3sArgs(key, command string, args []string) {
 	}
 	parsedFlags, stray := flags.Parse(words)
 	if len(words) > 0 && (words[0] == flags.Server || words[0] == flags.Agent) { // k3OS required the subcommand
-		r.Warnf(at, key, "starts with a K3s subcommand, so K3s ignores the flags after it; remove %s", words[0])
+		r.Warnf(at, key, "starts with a K3s subcommand, so K3s ignores the flags after it; remove %s. The flags for "+
+			"server belong in k3s.args, those for agent in k3s-agent.args, and p2p.role selects a machine's role", words[0])
 	} else if stray {
 		r.Warnf(at, key, "K3s ignores everything after a positional argument; quote values that contain spaces, and "+
 			"repeat the flag for each value, as in --disable=traefik --disable=servicelb")
@@ -62,7 +63,20 @@ func describeUnknownFlag(command, name string) string {
 	if ok {
 		return "K3s has no such flag; did you mean " + flags.WithDashes(suggestion) + "?"
 	}
-	return "K3s " + flags.Version + " has no such flag"
+	return "K3s " + flags.Version + " has no such flag; remove it, or see `k3s " + command + " --help`"
+}
+
+// describeMisplacedFlag returns the message for a top-level key that comes from K3s's own config.yaml, or "" for any other.
+func describeMisplacedFlag(name string) string {
+	switch reason, isReserved := flags.Reserved[name]; {
+	case isReserved:
+		return "it is a K3s flag that Muster reserves: " + reason
+	case slices.Contains(flags.Names(flags.Agent), name):
+		return "it is a K3s flag; write " + flags.WithDashes(name) + "=VALUE in k3s.args for masters, and in k3s-agent.args for workers"
+	case slices.Contains(flags.Names(flags.Server), name):
+		return "it is a K3s flag; write " + flags.WithDashes(name) + "=VALUE in k3s.args"
+	}
+	return ""
 }
 
 // checkFlagValues validates flag values, from the command line or from K3s's config file.
@@ -74,12 +88,12 @@ func (r rules) checkFlagValues(at Origin, key string, parsedFlags []flags.Flag) 
 	switch backend := last(flags.Values(parsedFlags, "flannel-backend")); {
 	case backend == "wireguard-native" && wireGuardPortTaken:
 		r.Errorf(at, key,
-			"--flannel-backend=wireguard-native conflicts with the mesh's WireGuard port (p2p.vpn.port); the mesh "+
-				"already encrypts pod traffic")
+			"--flannel-backend=wireguard-native conflicts with the mesh's WireGuard port (p2p.vpn.port); remove it "+
+				"if p2p.vpn.use is on, because the mesh then encrypts pod traffic, and otherwise choose another p2p.vpn.port")
 	case backend == "host-gw" && onMesh:
 		r.Warnf(at, key,
 			"--flannel-backend=host-gw does not work over the mesh, which routes only node addresses; pods cannot "+
-				"reach pods on other nodes")
+				"reach pods on other nodes. Remove it, or set p2p.vpn.use: false for a trusted LAN")
 	}
 	replacesKubeProxy := last(flags.Values(parsedFlags, "disable-kube-proxy")) == "true"
 	if replacesKubeProxy && onMesh && len(c.P2P.trustedNetworks) == 0 {
@@ -96,7 +110,7 @@ func (r rules) checkFlagValues(at Origin, key string, parsedFlags []flags.Flag) 
 				"the IPv4 range",
 				flags.WithDashes(flag))
 		case err == nil && network.Addr().Is6() && onMesh:
-			r.Errorf(at, key, "%s must be an IPv4 CIDR because mesh addresses are IPv4", flags.WithDashes(flag))
+			r.Errorf(at, key, "%s must be an IPv4 CIDR because mesh addresses are IPv4; remove it for the default range", flags.WithDashes(flag))
 		}
 	}
 	for _, label := range flags.Labels(parsedFlags) {
@@ -107,7 +121,7 @@ func (r rules) checkFlagValues(at Origin, key string, parsedFlags []flags.Flag) 
 	for _, flag := range parsedFlags {
 		if file := referencedFile(flag); file != "" && !r.mayExist(file) {
 			r.Warnf(at, key, "%s refers to %s, which this configuration does not create; K3s exits if the "+
-				"file is missing",
+				"file is missing. Add it to write_files",
 				flags.WithDashes(flag.Name), file)
 		}
 	}
@@ -280,7 +294,8 @@ func (r rules) checkK3sConfigFile(at Origin, key string, text []byte) {
 	parsedFlags, err := flags.ParseFile(text)
 	if err != nil {
 		line, _ := tree.ExplainError(err)
-		r.WarnSeveref(at, key, "K3s will exit because line %d of this file is not a YAML map of flags to values", line)
+		r.WarnSeveref(at, key, "K3s will exit because line %d of this file is not a YAML map of flags to values; "+
+			"write each as in `disable: [traefik]`", line)
 		return
 	}
 	workers := r.config.P2P.NetworkToken != "" && r.config.P2P.Role != "master"

@@ -20,7 +20,7 @@ type foreignKeys struct {
 }
 
 const (
-	hintInstall    = "the installer always installs its own image (see docs/guides/install.md)"
+	hintInstall    = "the installer always installs its own image, which you pass to `muster deploy iso` (see docs/guides/install.md)"
 	hintCmdline    = "use install.grub_options.extra_cmdline, or --cmdline with `muster deploy disk` or `muster os install`"
 	hintVolumes    = "use data_disk to format and mount a second disk (see docs/guides/data-disk.md)"
 	hintReset      = "use the flags of `muster os reset`"
@@ -29,6 +29,7 @@ const (
 	hintK3s        = "Muster supports only K3s; use the k3s and k3s-agent blocks"
 	hintRuncmd     = "use a command in runcmd that is safe to repeat, because it runs on every boot"
 	hintPlatform   = "Muster always pulls the image for the machine's platform"
+	hintNTP        = "set NTP servers with a step's `timesyncd`"
 	hintSquashfs   = "slots are ext4 images"
 )
 
@@ -45,7 +46,10 @@ var kairosKeys = []foreignKeys{
 	},
 	{Keys: []string{"growpart"}, Effect: "The disk is always grown at boot."},
 	{Keys: []string{"name"}, Effect: "Informational."},
-	{Keys: []string{"bundles", "fail_on_bundles_errors", "extensions"}, Hint: stagespec.BuildIntoImageHint},
+	{
+		Keys: []string{"bundles", "fail_on_bundles_errors", "extensions"},
+		Hint: stagespec.BuildIntoImageHint + ", and package Helm charts with `muster bundle pack`",
+	},
 	{
 		Keys: []string{"cloud-init-paths"},
 		Hint: "Muster always reads /oem, /usr/local/cloud-config and /etc/muster",
@@ -121,6 +125,17 @@ var kairosKeys = []foreignKeys{
 		"reset-persistent", "reset-oem", "reboot", "poweroff", "grub-entry-name", "tty", "extra-dirs-rootfs", "system",
 		"source",
 	}, Hint: hintReset},
+
+	{Block: "k3os", Keys: []string{"k3s_args"}, Hint: "set k3s.enabled: true, and move the flags to k3s.args or k3s-agent.args"},
+	{Block: "k3os", Keys: []string{"token", "server_url"}, Hint: "give all machines the same p2p.network_token"},
+	{Block: "k3os", Keys: []string{"labels", "taints"}, Hint: "set them in the machine's row of nodes (see docs/guides/nodes.md)"},
+	{Block: "k3os", Keys: []string{"environment"}, Hint: "move the variables to k3s.env and k3s-agent.env"},
+	{Block: "k3os", Keys: []string{"modules", "sysctl"}, Hint: "move them to a step of the boot stage"},
+	{Block: "k3os", Keys: []string{"ntp_servers"}, Hint: hintNTP},
+	{Block: "k3os", Keys: []string{"dns_nameservers", "wifi"}, Hint: "configure systemd-networkd (see docs/guides/networking.md)"},
+	{Block: "k3os", Keys: []string{"password"}, Hint: "add a user with passwd to users"},
+	{Block: "k3os", Keys: []string{"data_sources"}, Hint: "a cidata volume is always read; for a cloud, use a step's `datasource`"},
+	{Block: "k3os", Keys: []string{"install"}, Hint: "use the top-level install block"},
 }
 
 // cloudInitOnlyKeys are cloud-init keys that Kairos does not support either, but that users often carry over.
@@ -132,15 +147,15 @@ var cloudInitOnlyKeys = []foreignKeys{
 		},
 		Hint: stagespec.BuildIntoImageHint,
 	},
-	{Keys: []string{"bootcmd"}, Hint: "use commands in the boot.before stage"},
-	{Keys: []string{"ntp"}, Hint: "set NTP servers with a step's `timesyncd`"},
-	{Keys: []string{"mounts", "fs_setup", "disk_setup"}, Hint: hintVolumes},
+	{Keys: []string{"bootcmd", "boot_cmd", "init_cmd"}, Hint: "use commands in the boot.before stage"},
+	{Keys: []string{"ntp"}, Hint: hintNTP},
+	{Keys: []string{"fs_setup", "disk_setup"}, Hint: hintVolumes},
+	{Keys: []string{"mounts"}, Hint: hintVolumes + ", or write /etc/fstab in the initramfs stage for other mounts"},
 	{Keys: []string{"ssh_pwauth"}, AtBoot: true, Effect: "`false` disables SSH password authentication."},
 	{Keys: []string{"chpasswd", "password"}, Hint: "it applies only together with `user`; set passwd on the " +
 		"user instead"},
 	{Keys: []string{"fqdn", "manage_etc_hosts", "preserve_hostname"}, Hint: "use hostname"},
 	{Keys: []string{"network"}, Hint: "write a file to /etc/systemd/network in the initramfs stage"},
-	{Keys: []string{"k3os"}, Hint: "move k3s_args to k3s.args, and modules, sysctl and environment to a step"},
 	{Keys: []string{"ssh_import_id"}, Hint: "use github:NAME in ssh_authorized_keys"},
 	{Keys: []string{"groups"}, Hint: "create groups with a step's `ensure_entities`"},
 	{
@@ -159,7 +174,7 @@ func foreignKeysIn(block string) []foreignKeys {
 	})
 }
 
-// foreignBlocks are the blocks that have rows in the table: reset, and install, which Muster partly decodes.
+// foreignBlocks are the blocks that have rows in the table: reset, k3os, and install, which Muster partly decodes.
 var foreignBlocks = func() (names []string) {
 	for _, o := range kairosKeys {
 		if o.Block != "" && !slices.Contains(names, o.Block) {
@@ -196,12 +211,14 @@ func (d *decoder) checkForeignKey(e tree.Entry) {
 	}
 	if at := d.findMisplacedKey(e.Key); at != "" {
 		d.Warnf(e.Origin, name, "has no effect; did you mean %s?", at)
+	} else if advice := describeMisplacedFlag(e.Key); advice != "" && !e.Value.Anchored {
+		d.Warnf(e.Origin, name, "has no effect here: %s", advice)
 	} else if suggestion, ok := tree.Nearest(e.Key, slices.Concat(keyTree.names(), supportedForeignKeys())); ok {
 		d.Warnf(e.Origin, name, "has no effect; did you mean %s?", suggestion)
 	} else if slices.Contains(stagespec.FieldNames(), e.Key) {
 		d.Warnf(e.Origin, name, "has no effect here: it belongs in a step, such as stages.boot[0].%s", e.Key)
 	} else if !e.Value.Anchored {
-		d.Warnf(e.Origin, name, "has no effect: unknown key")
+		d.Warnf(e.Origin, name, "has no effect: %s", tree.UnknownKey)
 	}
 }
 

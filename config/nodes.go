@@ -54,7 +54,7 @@ func (d *decoder) decodeNodes(key string, n *tree.Node) roles.NodeTable {
 		case selector != row.MAC+row.Serial+string(row.ID):
 			d.Errorf(e.Origin, path, "must have only one of mac, serial and id")
 		case selectors[selector] != "":
-			d.Errorf(e.Origin, path, "selects the same machine as %s", selectors[selector])
+			d.Errorf(e.Origin, path, "selects the same machine as %s; merge the two rows", selectors[selector])
 		case selector != "":
 			selectors[selector] = e.Key
 		}
@@ -118,7 +118,7 @@ func (r rules) checkRowTaints() {
 		for _, text := range c.Nodes[name].Taints {
 			taint := flags.ParseTaints(text)[0]
 			if slices.ContainsFunc(taken, taint.Replaces) {
-				r.Errorf(c.Origin("nodes"), "nodes."+name+".taints", "%s:%s is already set, in this row or by --node-taint",
+				r.Errorf(c.Origin("nodes"), "nodes."+name+".taints", "%s:%s is already set, in this row or by --node-taint; keep only one",
 					taint.Key, taint.Effect)
 			}
 			taken = append(taken, taint)

@@ -249,7 +249,7 @@ func expandDots(root *tree.Node, r *tree.Report) *tree.Node {
 				path = []string{first, rest}
 			}
 			if taken := out.Insert(path, e.Origin, e.Value); taken != nil {
-				r.Errorf(e.Origin, tree.SafeKey(e.Key), "duplicate key; first defined on line %d", taken.Line)
+				r.Errorf(e.Origin, tree.SafeKey(e.Key), "duplicate key; merge it with the one on line %d", taken.Line)
 			}
 		case dotted:
 			placeDotted(out, []string{first}, branch, rest, e, r)
@@ -267,7 +267,7 @@ func placeDotted(out *tree.Node, prefix []string, branch *keyNode, key string, e
 	value := e.Value
 	if at != nil && len(at.children) > 0 && value.Kind == tree.Map {
 		if taken := out.Insert(path, e.Origin, &tree.Node{Kind: tree.Map, Origin: value.Origin}); taken != nil {
-			r.Errorf(e.Origin, tree.SafeKey(strings.Join(path, ".")), "duplicate key; first defined on line %d",
+			r.Errorf(e.Origin, tree.SafeKey(strings.Join(path, ".")), "duplicate key; merge it with the one on line %d",
 				taken.Line)
 			return
 		}
@@ -277,7 +277,7 @@ func placeDotted(out *tree.Node, prefix []string, branch *keyNode, key string, e
 		return
 	}
 	if taken := out.Insert(path, e.Origin, value); taken != nil {
-		r.Errorf(e.Origin, tree.SafeKey(strings.Join(path, ".")), "duplicate key; first defined on line %d", taken.Line)
+		r.Errorf(e.Origin, tree.SafeKey(strings.Join(path, ".")), "duplicate key; merge it with the one on line %d", taken.Line)
 	}
 }
 

@@ -47,7 +47,7 @@ func (d *decoder) decodeRemoteUsers(key string, n *tree.Node) RemoteUsers {
 		case err != nil || decoded.String() != id.Text:
 			d.Errorf(id.Origin, path+".key", "must be the key that `muster login` prints")
 		case slices.ContainsFunc(all, func(u RemoteUser) bool { return u.Key == id.Text }):
-			d.Errorf(id.Origin, path+".key", "is listed twice")
+			d.Errorf(id.Origin, path+".key", "is listed twice; keep the entry with the role that you want")
 		default:
 			all = append(all, RemoteUser{Name: name.Text, Role: role.Text, Key: id.Text})
 		}

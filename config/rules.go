@@ -57,6 +57,7 @@ func (d *decoder) applyRules() {
 	r.checkPrivateAPI()
 	r.applyKubeVIP()
 	r.checkMeshRange()
+	r.checkK3sNetworks()
 	r.applyUpgrade()
 	if _, err := d.config.KairosUpgrade(); err != nil { // no image could be installed
 		r.WarnSeveref(d.config.root.Get("upgrade").Origin, "", "%v", err)
@@ -64,6 +65,7 @@ func (d *decoder) applyRules() {
 	r.checkInstall()
 	r.checkDataDisk()
 	r.checkLogins()
+	d.config.warnOfLimits(r.Report, d.config.fileLimits(), nil)
 	stagespec.WarnUnauthenticated(r.Report, "config_url", d.config.root.Get("config_url"))
 	p := d.config.P2P
 	likelyShared := p.NetworkToken != "" && p.MinimumNodes > 1 && d.config.Hostname == ""
@@ -106,32 +108,20 @@ func (r rules) applyMesh() {
 		c.P2P.LogLevel = "error"
 	}
 	c.P2P.NetworkToken = Secret(strings.TrimSpace(c.P2P.NetworkToken.Reveal()))
-	if block := r.config.root.Get("p2p"); block.Is(tree.Map) && !r.isSet("p2p.network_token") {
-		// These two keys also apply to a standalone machine.
-		needsMesh := func(e tree.Entry) bool { return e.Key != "lan" && e.Key != "trusted_networks" }
-		if len(block.Entries) == 0 || slices.ContainsFunc(block.Entries, needsMesh) {
-			r.Warnf(block.Origin, "p2p", "has no effect: p2p.network_token is not set, so this machine does "+
-				"not join a mesh")
-		}
-	}
 
 	if dht := "p2p.dht_enabled"; r.isSet(dht) {
 		if r.isSet("p2p.disable_dht") && c.P2P.DisableDHT == c.P2P.dhtEnabled {
-			r.Errorf(c.Origin(dht), dht, "contradicts p2p.disable_dht")
+			r.Errorf(c.Origin(dht), dht, "contradicts p2p.disable_dht; keep only one of the two")
 		}
 		c.P2P.DisableDHT = !c.P2P.dhtEnabled
 	}
 	c.P2P.dhtEnabled = !c.P2P.DisableDHT
 
 	r.applyMasters()
-	if total := c.P2P.Masters(); c.P2P.Witness != "" && total != 2 {
-		r.Warnf(c.Origin("p2p.witness"), "p2p.witness", "has no effect: a witness is only used with two "+
-			"masters, not %d", total)
-	}
 
 	if c.P2P.JoinOnly && r.isSet("p2p.minimum_nodes") && c.P2P.MinimumNodes == 1 {
 		r.Errorf(c.Origin("p2p.join_only"), "p2p.join_only",
-			"contradicts p2p.minimum_nodes: 1, which bootstraps a single-node site")
+			"contradicts p2p.minimum_nodes: 1, which bootstraps a single-node site; keep only one of the two")
 	}
 	mayFound := r.isSet("p2p.network_token") && !c.P2P.JoinOnly
 	if c.P2P.Role == "master" && mayFound && !r.isSet("p2p.minimum_nodes") {
@@ -145,7 +135,7 @@ func (r rules) applyMesh() {
 	}
 	if vpn := &c.P2P.VPN; !vpn.Create {
 		if vpn.Use && r.isSet("p2p.vpn.use") {
-			r.Errorf(c.Origin("p2p.vpn.use"), "p2p.vpn.use", "requires the VPN, but p2p.vpn.create is false")
+			r.Errorf(c.Origin("p2p.vpn.use"), "p2p.vpn.use", "requires the VPN, but p2p.vpn.create is false; remove that key")
 		}
 		vpn.Use = false
 	}
@@ -171,8 +161,6 @@ func (r rules) applyMasters() {
 	}
 	if !r.isSet(enable) {
 		ha.Enable = r.isSet(additional) || c.P2P.masters > 1
-	} else if !ha.Enable && r.isSet(additional) {
-		r.Warnf(c.Origin(additional), additional, "has no effect: %s is false", enable)
 	}
 	c.P2P.masters = c.P2P.Masters()
 	ha.MasterNodes = c.P2P.masters - 1
@@ -192,15 +180,11 @@ func (r rules) applyK3s() {
 	if !r.isSet("k3s.enabled") {
 		c.K3s.Enabled = c.P2P.NetworkToken != ""
 	}
-	if c.K3sAgent.Enabled && c.P2P.NetworkToken == "" {
-		r.Warnf(c.Origin("k3s-agent.enabled"), "k3s-agent.enabled", "has no effect without p2p.network_token, "+
-			"because the site assigns the worker role; to join an external cluster, see docs/reference/kairos.md")
-	}
 	r.checkK3sArgs("k3s.args", flags.Server, c.K3s.Args)
 	r.checkK3sArgs("k3s-agent.args", flags.Agent, c.K3sAgent.Args)
 	if c.K3s.EmbeddedRegistry && c.Upgrade.Release != "" {
 		r.Warnf(c.Origin("k3s.embedded_registry"), "k3s.embedded_registry", "the site refuses upgrade.release if it is a "+
-			"bundle, because any node could replace its images")
+			"bundle, because any node could replace its images; remove this key to use one")
 	}
 	r.checkPodSecurity()
 	r.checkProxies()
@@ -210,11 +194,8 @@ func (r rules) applyK3s() {
 		r.warnK3sConflicts()
 	}
 	c.K3s.SHA256 = strings.ToLower(c.K3s.SHA256)
-	switch {
-	case c.K3s.URL != "" && c.K3s.SHA256 == "":
-		r.Errorf(c.Origin("k3s.url"), "k3s.url", "requires k3s.sha256 to verify the download")
-	case c.K3s.SHA256 != "" && c.K3s.URL == "":
-		r.Warnf(c.Origin("k3s.sha256"), "k3s.sha256", "has no effect: k3s.url is not set")
+	if c.K3s.URL != "" && c.K3s.SHA256 == "" {
+		r.Errorf(c.Origin("k3s.url"), "k3s.url", "requires k3s.sha256 to verify the download; set it to the output of `sha256sum`")
 	}
 }
 
@@ -252,13 +233,14 @@ func (r rules) checkPrivateAPI() {
 	switch {
 	case !c.P2P.PrivateAPI:
 	case c.IsStandalone() && !isFleetBase:
-		r.Errorf(c.Origin(key), key, "requires the firewall, which a machine without p2p.network_token does not have")
+		r.Errorf(c.Origin(key), key, "requires the firewall, which a machine without p2p.network_token does not have; "+
+			"set a token and p2p.minimum_nodes: 1")
 	case !c.UsesMesh():
-		r.Errorf(c.Origin(key), key, "requires the firewall, which a site with p2p.vpn.use: false does not have")
+		r.Errorf(c.Origin(key), key, "requires the firewall, which a site with p2p.vpn.use: false does not have; "+
+			"remove one of the two")
 	case slices.ContainsFunc(c.P2P.TrustedNetworks(), func(n netip.Prefix) bool { return n.Bits() == 0 }):
-		r.Errorf(c.Origin(key), key, "requires the firewall, but p2p.trusted_networks exempts every address")
-	case r.isSet("k3s.enabled") && !c.K3s.Enabled && !c.K3sAgent.Enabled:
-		r.Warnf(c.Origin(key), key, "has no effect: k3s.enabled is false")
+		r.Errorf(c.Origin(key), key, "requires the firewall, but p2p.trusted_networks exempts every address; "+
+			"list only the networks that need the API")
 	}
 }
 
@@ -271,14 +253,13 @@ func (r rules) applyKubeVIP() {
 	case !r.isSet(enable):
 		v.Enable = v.EIP.IsValid()
 	case v.Enable && !v.EIP.IsValid():
-		r.Errorf(r.config.Origin(enable), enable, "requires kubevip.eip")
+		r.Errorf(r.config.Origin(enable), enable, "requires kubevip.eip; set it to an unused address on the masters' network")
 	case !v.Enable && v.EIP.IsValid():
-		r.Warnf(r.config.Origin(eip), eip, "has no effect: kubevip.enable is false")
 		v.EIP = netip.Addr{}
 	}
 }
 
-// checkMeshRange rejects a range that conflicts with the rest of the configuration.
+// checkMeshRange rejects a range that is too small for the site.
 func (r rules) checkMeshRange() {
 	const key = "p2p.vpn.range"
 	c := r.config
@@ -287,26 +268,32 @@ func (r rules) checkMeshRange() {
 		return
 	}
 	if hosts, nodes := 1<<(32-mesh.Bits())-2, max(c.P2P.MinimumNodes, c.P2P.Masters()); hosts < nodes {
-		r.Errorf(c.Origin(key), key, "has %d addresses, fewer than the site's %d initial nodes", hosts, nodes)
+		r.Errorf(c.Origin(key), key, "has %d addresses, fewer than the site's %d initial nodes; use a shorter prefix", hosts, nodes)
 	}
+}
+
+// checkK3sNetworks reports the addresses that are in the range of pods or Services.
+func (r rules) checkK3sNetworks() {
+	const mesh, vip = "p2p.vpn.range", "kubevip.eip"
+	c := r.config
 	if c.P2P.Role == "worker" { // its configuration may omit the cluster's networks
 		return
 	}
-	words, _ := flags.SplitArgs(c.K3s.Args) // checkK3sArgs reports the error
-	parsedFlags, _ := flags.Parse(words)
 	for _, flag := range slices.Sorted(maps.Keys(networkFlags)) {
-		network, err := netip.ParsePrefix(cmp.Or(last(flags.Values(parsedFlags, flag)), flags.SharedDefaults[flag]))
-		if err == nil && mesh.Overlaps(network) {
-			r.Errorf(c.Origin(key), key, "overlaps %s, which K3s uses (%s); choose another range",
+		// An invalid range contains nothing, and checkArg reports it.
+		network, _ := netip.ParsePrefix(cmp.Or(last(flags.Values(c.k3sFlags(true), flag)), flags.SharedDefaults[flag]))
+		if network.Overlaps(c.P2P.VPN.Range) {
+			r.Errorf(c.Origin(mesh), mesh, "overlaps %s, which K3s uses (%s); choose another range",
 				network, flags.WithDashes(flag))
+		}
+		if c.K3s.Enabled && network.Contains(c.KubeVIP.EIP) {
+			r.Warnf(c.Origin(vip), vip, "is in %s, which K3s uses, so the LAN overlaps that range; before the site is "+
+				"created, set another %s in k3s.args", network, flags.WithDashes(flag))
 		}
 	}
 }
 
 func (r rules) checkInstall() {
-	if reboot := "install.reboot"; r.config.Install.PowerOff && r.config.Install.Reboot && r.isSet(reboot) {
-		r.Warnf(r.config.Origin(reboot), reboot, "has no effect: install.poweroff is true")
-	}
 	encrypted := "install.encrypted_partitions"
 	if r.config.EncryptsDisk() && len(recoveryRecipients(r.config.Stages())) == 0 {
 		r.WarnSeveref(r.config.Origin(encrypted), encrypted, "nobody could decrypt the recovery key; add an admin to "+
@@ -316,7 +303,7 @@ func (r rules) checkInstall() {
 	cmdline := "install.grub_options.extra_cmdline"
 	for word := range strings.FieldsSeq(r.config.Install.ExtraCmdline) {
 		if name, _, _ := strings.Cut(word, "="); strings.HasPrefix(name, "rd.") {
-			r.Warnf(r.config.Origin(cmdline), cmdline, "%s has no effect: Muster's initramfs does not support it",
+			r.Warnf(r.config.Origin(cmdline), cmdline, "%s has no effect: Muster's initramfs does not support it; remove it",
 				tree.SafeKey(name))
 		}
 	}
@@ -337,7 +324,8 @@ func (r rules) applyUpgrade() {
 	case upgrade.Follow != "" && upgrade.Release != "":
 		r.Errorf(c.Origin(follow), follow, "contradicts upgrade.release; name a release or follow a source, not both")
 	case followsTag && c.root.Get("cosign-key") == nil:
-		r.Errorf(c.Origin(follow), follow, "requires cosign-key, because automatic upgrades must be signed")
+		r.Errorf(c.Origin(follow), follow, "requires cosign-key, because automatic upgrades must be signed; "+
+			"set it to the public key of `cosign generate-key-pair`")
 	}
 }
 

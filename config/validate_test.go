@@ -240,73 +240,79 @@ func TestParse_RejectsReservedFlagsAndVariables(t *testing.T) {
 	}
 }
 
+// sampleValue returns a valid value of a field, followed by the keys that it requires.
+func sampleValue(f Field) string {
+	value := "x"
+	switch f.Type() {
+	case "boolean":
+		value = "true"
+	case "integer":
+		value = "3"
+	case "duration":
+		value = "20s"
+	case "list of strings":
+		value = "[]"
+	case "map of strings":
+		value = "{X: y}"
+	}
+	switch {
+	case f.Key == "notify.secret":
+		value = "whsec_" + strings.Repeat("a", 32)
+	case f.check != nil && (strings.HasSuffix(f.Key, "url") || strings.HasPrefix(f.Key, "notify.")):
+		value = "https://example.com/x"
+	case f.Key == "p2p.auto.ha.master_nodes":
+		value = "4"
+	case f.Key == "p2p.auto.ha.external_db":
+		value = "postgres://u:p@h/db"
+	case f.Key == "p2p.witness":
+		value = "witness1-" + strings.Repeat("a", 26) + "@192.168.1.9:4849"
+	case f.Key == "nodes":
+		value = "{till: {role: worker}}"
+	case f.Key == "applications.values":
+		value = "{till: {store: 117}}"
+	case f.Key == "upgrade.wait_for":
+		value = "[{apiVersion: v1, kind: Node, for: condition=Ready}]"
+	case f.Key == "p2p.users":
+		value = "[{name: anna, role: admin, key: 12D3KooWD3eckifWpRn9wQpMG9R9hX3sD158z7EqHWmweQAJU5SA}]"
+	case f.Key == "install.grub_options.password":
+		value = "grub.pbkdf2.sha512.10000.AB12." + strings.Repeat("C", 128)
+	case f.Key == "install.device":
+		value = "/dev/sda"
+	case f.Key == "data_disk.path":
+		value = "/var/lib/longhorn"
+	case f.Key == "data_disk.device":
+		value = "auto\ndata_disk.path: /var/lib/longhorn"
+	case f.Key == "k3s.binary":
+		value = "/k3s"
+	case f.Key == "k3s.sha256":
+		value = strings.Repeat("a", 64)
+	case f.Key == "upgrade.follow":
+		value = "oci:registry.example/box:stable\ncosign-key: /cosign.pub"
+	case f.allowInteger:
+		value = "2"
+	case f.Key == "upgrade.reboot", f.Key == "upgrade.allow-insecure-registries":
+		value = "true"
+	case f.Key == "upgrade.system", f.Key == "upgrade.recovery-system":
+		value = "{source: x}"
+	case f.Key == "upgrade.window":
+		value = "02:00-04:00"
+	case f.Key == "upgrade.release":
+		value = "registry.example/shop:v9"
+	case f.Key == "p2p.vpn.range":
+		value = "10.77.0.0/16"
+	case f.Key == "kubevip.eip":
+		value = "10.0.0.1"
+	case strings.HasSuffix(f.Key, "cidr"):
+		value = "10.0.0.0/8"
+	case len(f.Choices) > 0:
+		value = f.Choices[0]
+	}
+	return value
+}
+
 func TestParse_DecodesEveryField(t *testing.T) {
 	for _, f := range allFields {
-		value := "x"
-		switch f.Type() {
-		case "boolean":
-			value = "true"
-		case "integer":
-			value = "3"
-		case "duration":
-			value = "20s"
-		case "list of strings":
-			value = "[]"
-		case "map of strings":
-			value = "{X: y}"
-		}
-		switch {
-		case f.Key == "notify.secret":
-			value = "whsec_" + strings.Repeat("a", 32)
-		case f.check != nil && (strings.HasSuffix(f.Key, "url") || strings.HasPrefix(f.Key, "notify.")):
-			value = "https://example.com/x"
-		case f.Key == "p2p.auto.ha.master_nodes":
-			value = "4"
-		case f.Key == "p2p.auto.ha.external_db":
-			value = "postgres://u:p@h/db"
-		case f.Key == "p2p.witness":
-			value = "witness1-" + strings.Repeat("a", 26) + "@192.168.1.9:4849"
-		case f.Key == "nodes":
-			value = "{till: {role: worker}}"
-		case f.Key == "applications.values":
-			value = "{till: {store: 117}}"
-		case f.Key == "upgrade.wait_for":
-			value = "[{apiVersion: v1, kind: Node, for: condition=Ready}]"
-		case f.Key == "p2p.users":
-			value = "[{name: anna, role: admin, key: 12D3KooWD3eckifWpRn9wQpMG9R9hX3sD158z7EqHWmweQAJU5SA}]"
-		case f.Key == "install.grub_options.password":
-			value = "grub.pbkdf2.sha512.10000.AB12." + strings.Repeat("C", 128)
-		case f.Key == "install.device":
-			value = "/dev/sda"
-		case f.Key == "data_disk.path":
-			value = "/var/lib/longhorn"
-		case f.Key == "data_disk.device":
-			value = "auto\ndata_disk.path: /var/lib/longhorn"
-		case f.Key == "k3s.binary":
-			value = "/k3s"
-		case f.Key == "k3s.sha256":
-			value = strings.Repeat("a", 64)
-		case f.Key == "upgrade.follow":
-			value = "oci:registry.example/box:stable\ncosign-key: /cosign.pub"
-		case f.allowInteger:
-			value = "2"
-		case f.Key == "upgrade.reboot", f.Key == "upgrade.allow-insecure-registries":
-			value = "true"
-		case f.Key == "upgrade.system", f.Key == "upgrade.recovery-system":
-			value = "{source: x}"
-		case f.Key == "upgrade.window":
-			value = "02:00-04:00"
-		case f.Key == "upgrade.release":
-			value = "registry.example/shop:v9"
-		case f.Key == "p2p.vpn.range":
-			value = "10.77.0.0/16"
-		case f.Key == "kubevip.eip":
-			value = "10.0.0.1"
-		case strings.HasSuffix(f.Key, "cidr"):
-			value = "10.0.0.0/8"
-		case len(f.Choices) > 0:
-			value = f.Choices[0]
-		}
+		value := sampleValue(f)
 		input := fmt.Sprintf("#cloud-config\n%s: %s\nkubevip.eip: 10.0.0.1\nk3s.sha256: %s\n",
 			f.Key, value, strings.Repeat("a", 64))
 		if strings.Count(input, f.Key+": ") > 1 {

@@ -153,7 +153,7 @@ func explainInvalidEntry(key string, item *tree.Node) (origin tree.Origin, below
 		return item.Origin, "", "contains a colon and a space, so YAML parses it as a map; put the whole " +
 			"command in quotes"
 	case key == "users" && item.Text == "default":
-		return item.Origin, "", "Muster's image has no default user, so users must be named"
+		return item.Origin, "", "Muster's image has no default user, so give each user a name, and groups: [admin] for sudo"
 	case entryTypes[key] != nil && item.Kind != tree.Map:
 		return item.Origin, "", "must be a map, got " + item.TypeName()
 	}

@@ -20,6 +20,7 @@ func Lint(r *tree.Report, s Stages, isShared bool) {
 	steps, _ := s.Steps() // Check reports invalid stages
 	l := linter{
 		Report: r, isShared: isShared, writable: findWritableDirs(steps), commands: allCommands(steps),
+		persistent: persistentDirs(steps), files: allFiles(steps),
 		allowsPasswords: len(usersWithPassword(steps)) > 0 && !s.SSHHardened(),
 	}
 	l.checkCommands("runcmd", s.Root.Get("runcmd"), false)
@@ -38,13 +39,16 @@ type linter struct {
 	*tree.Report
 	isShared        bool // several machines run the step
 	writable        writableDirs
-	commands        string // see allCommands
-	allowsPasswords bool   // over SSH, for at least one user
+	persistent      []string // see persistentDirs
+	files           []string // the paths that steps write
+	commands        string   // see allCommands
+	allowsPasswords bool     // over SSH, for at least one user
 }
 
 const (
-	disablesMusterMessage = "disables a Muster service, which disconnects the node from its site"
-	formatsMessage        = "formats or partitions a disk without a condition, and runs again on every boot, which can " +
+	disablesMusterMessage = "disables a Muster service, which disconnects the node from its site; remove this, and use " +
+		"`muster node leave` to take a node out"
+	formatsMessage = "formats or partitions a disk without a condition, and runs again on every boot, which can " +
 		"erase its data; " + dataDiskHint
 	// musterUnits matches the units that a node needs to run and to apply its configuration.
 	musterUnits = `(muster|muster-health|cos-setup-\w+)(\.service|\.timer)?(\s|$)`
@@ -73,6 +77,7 @@ func (l linter) checkStep(keyPath, stage string, step *tree.Node) {
 	// The other conditions, such as node, select machines. They hold on every boot.
 	isConditional := !step.Get("if").IsBlank() || !step.Get("if_files").IsBlank()
 	l.checkCommands(keyPath+"commands", step.Get("commands"), isConditional)
+	l.checkOneTimeStep(strings.TrimSuffix(keyPath, "."), step)
 	l.checkLayout(keyPath+"layout", step.Get("layout"), isConditional)
 	for _, verb := range []string{"mask", "disable"} {
 		for _, unit := range entriesOf(step.Get("systemctl").Get(verb)) {
@@ -103,6 +108,9 @@ func (l linter) checkCommands(keyPath string, list *tree.Node, isConditional boo
 		switch format := formatPattern.FindStringIndex(script); {
 		case disablePattern.MatchString(script):
 			l.WarnSeveref(e.Value.Origin, keyPath, disablesMusterMessage)
+		case strings.Contains(script, "get.k3s.io"):
+			l.Warnf(e.Value.Origin, keyPath, "installs a K3s that conflicts with Muster's; remove it, set k3s.enabled: true "+
+				"or p2p.network_token, and move its flags to k3s.args")
 		case isConditional:
 		case rebootPattern.MatchString(script):
 			l.WarnSeveref(e.Value.Origin, keyPath, "reboots or stops the machine on every boot; add a condition "+
@@ -161,6 +169,9 @@ func (l linter) checkFiles(keyPath string, list *tree.Node, stage string) {
 			l.Warnf(name.Origin, keyPath+".path", "has no effect: systemd reads this file before the stage runs, and the "+
 				"file does not survive a reboot; write it in the initramfs stage")
 		}
+		if advice := l.describeUnreadFile(path.Clean(name.Text)); advice != "" {
+			l.Warnf(name.Origin, keyPath+".path", "has no effect on Muster's image: %s", advice)
+		}
 		if path.Ext(name.Text) == ".network" {
 			l.checkNetworkFile(keyPath, name, content)
 		}
@@ -170,6 +181,32 @@ func (l linter) checkFiles(keyPath string, list *tree.Node, stage string) {
 				"for users with a password; set ssh_pwauth: false at the top level")
 		}
 	})
+}
+
+const (
+	openRCHint = "it has no OpenRC; use runcmd or a systemd unit"
+	k3sEnvHint = "Muster writes K3s's unit; move the variables to k3s.env and k3s-agent.env"
+)
+
+// unreadFiles maps files and directories that other distributions read to what replaces them.
+var unreadFiles = map[string]string{
+	"/var/lib/connman": "it has no ConnMan; configure systemd-networkd (see docs/guides/networking.md)",
+	"/etc/conf.d":      openRCHint, "/etc/local.d": openRCHint,
+	"/etc/default/k3s": k3sEnvHint, "/etc/sysconfig/k3s": k3sEnvHint, "/etc/systemd/system/k3s.service.env": k3sEnvHint,
+}
+
+// describeUnreadFile returns why nothing reads a file, or "" if something may.
+func (l linter) describeUnreadFile(name string) string {
+	dir := path.Dir(name)
+	network := strings.TrimSuffix(dir, ".d")
+	extendsNetwork := strings.HasSuffix(dir, ".network.d") && !strings.HasPrefix(path.Base(dir), "80-muster-")
+	switch {
+	case strings.Contains(l.commands, name):
+		return ""
+	case extendsNetwork && !slices.Contains(l.files, network):
+		return "the file that it extends does not exist; put it in 80-muster-ethernet.network.d"
+	}
+	return cmp.Or(unreadFiles[name], unreadFiles[dir])
 }
 
 func runsUnderSystemd(stage string) bool {

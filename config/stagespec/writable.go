@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/mudler/yip/pkg/schema"
+
+	"github.com/muster-edge/muster/internal/persistent"
 )
 
 // writableDirs lists a machine's writable directories. Everything else belongs to the read-only image.
@@ -23,6 +25,26 @@ var absPathPattern = regexp.MustCompile(`/[^\s:,"']*`)
 
 // findWritableDirs returns the default writable directories and any that the stages may mount.
 func findWritableDirs(stages map[string][]schema.Stage) writableDirs {
+	return append(slices.Clone(defaultWritableDirs), mountPoints(stages)...)
+}
+
+// Persists reports whether Muster's OS may keep an absolute path across reboots. Every mount of the stages counts.
+func (s Stages) Persists(name string) bool {
+	stages, _ := s.Steps() // Check reports invalid stages
+	return isWithinAny(name, persistentDirs(stages))
+}
+
+// persistentDirs returns the default persistent directories and any that the stages may mount.
+func persistentDirs(stages map[string][]schema.Stage) []string {
+	return slices.Concat([]string{"/oem", "/usr/local"}, persistent.Paths, persistent.Required, mountPoints(stages))
+}
+
+func isWithinAny(name string, dirs []string) bool {
+	return slices.ContainsFunc(dirs, func(dir string) bool { return isWithin(path.Clean(name), dir) })
+}
+
+// mountPoints returns the paths on which the stages may mount something.
+func mountPoints(stages map[string][]schema.Stage) []string {
 	var mounts []string
 	for _, steps := range stages {
 		for _, step := range steps {
@@ -41,7 +63,7 @@ func findWritableDirs(stages map[string][]schema.Stage) writableDirs {
 			}
 		}
 	}
-	return append(slices.Clone(defaultWritableDirs), absPathPattern.FindAllString(strings.Join(mounts, "\n"), -1)...)
+	return absPathPattern.FindAllString(strings.Join(mounts, "\n"), -1)
 }
 
 // allCommands returns the commands of all steps and the units that they start, joined by newlines.
@@ -54,6 +76,18 @@ func allCommands(stages map[string][]schema.Stage) string {
 		}
 	}
 	return strings.Join(all, "\n")
+}
+
+// allFiles returns the paths of the files that steps write.
+func allFiles(stages map[string][]schema.Stage) (names []string) {
+	for _, steps := range stages {
+		for _, step := range steps {
+			for _, file := range step.Files {
+				names = append(names, path.Clean(file.Path))
+			}
+		}
+	}
+	return names
 }
 
 // isReadOnly reports whether name is in the read-only image.

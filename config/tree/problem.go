@@ -129,13 +129,16 @@ func (r *Report) warn(w Warning) {
 	}
 }
 
+// UnknownKey is the message for a key that resembles no other.
+const UnknownKey = "unknown key; remove it, or look it up in docs/reference/configuration.md and kairos.md"
+
 // WarnUnknownKey warns about an unknown key and suggests the closest of names.
 func (r *Report) WarnUnknownKey(path string, e Entry, names []string) {
 	if suggestion, ok := Nearest(e.Key, names); ok {
 		r.Warnf(e.Origin, path+"."+SafeKey(e.Key), "has no effect; did you mean %s?", suggestion)
 		return
 	}
-	r.Warnf(e.Origin, path+"."+SafeKey(e.Key), "has no effect: unknown key")
+	r.Warnf(e.Origin, path+"."+SafeKey(e.Key), "has no effect: %s", UnknownKey)
 }
 
 // MergeErrors adds the errors of other to r, without its warnings.

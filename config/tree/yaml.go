@@ -270,7 +270,7 @@ func (c *converter) convertMap(n *Node, y *yaml.Node, depth int) bool {
 			name = chartKey(key)
 		}
 		if line, twice := written[name]; twice {
-			c.report.Errorf(origin, path, "duplicate key; first defined on line %d", line)
+			c.report.Errorf(origin, path, "duplicate key; merge it with the one on line %d", line)
 			continue
 		}
 		written[name] = origin.Line

@@ -70,3 +70,9 @@ func WithDashes(name string) string {
 	}
 	return "--" + name
 }
+
+// WithPrefix returns the server's flags whose names begin with prefix, with dashes and separated by spaces.
+func WithPrefix(prefix string) string {
+	names := slices.DeleteFunc(Names(Server), func(name string) bool { return !strings.HasPrefix(name, prefix) })
+	return "--" + strings.Join(names, " --")
+}

@@ -148,7 +148,7 @@ func (r registry) Resolve(_ context.Context, reference string) (rollout.Image, e
 func TestChangeConfiguration_WarnsOfUnresolvedRelease(t *testing.T) {
 	s := newConfigSite(t, "a")
 	s.master.Images = registry{"os:v2": {Digest: "sha256:2"}}
-	require.Empty(t, s.mustChange("upgrade.release: os:v2").Warnings)
+	require.NotContains(t, fmt.Sprint(s.mustChange("upgrade.release: os:v2").Warnings), "upgrade.release")
 	require.Contains(t, fmt.Sprint(s.mustChange("upgrade.release: os:typo").Warnings), "cannot be resolved")
 
 	status, err := s.master.Configuration(t.Context(), nil)
