@@ -61,7 +61,7 @@ func parseCmdline(text string) (string, error) {
 	}
 	cmdline := strings.Join(all, " ")
 	if len(cmdline) > maxCmdline {
-		return "", fmt.Errorf("has %d bytes of kernel arguments; the limit is %d", len(cmdline), maxCmdline)
+		return "", fmt.Errorf("has %d bytes of kernel arguments; the limit is %d, so remove some", len(cmdline), maxCmdline)
 	}
 	return cmdline, nil
 }

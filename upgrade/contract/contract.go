@@ -43,9 +43,9 @@ var (
 	requiredUnits  = []string{"muster.service", "muster-health.timer"}
 	forbiddenPaths = []struct{ path, reason string }{
 		{".dockerenv", "makes systemd take the machine for a container; " + runAdopt},
-		{"usr/lib/muster/image", "must not exist: Muster creates it when it writes a slot"},
-		{"usr/local/bin/muster", "must not exist: the /usr/local mount hides it"},
-		{"usr/local/sbin/muster", "must not exist: the /usr/local mount hides it"},
+		{"usr/lib/muster/image", "must not exist: Muster creates it when it writes a slot; delete it"},
+		{"usr/local/bin/muster", "must not exist: the /usr/local mount hides it; move it to /usr/bin"},
+		{"usr/local/sbin/muster", "must not exist: the /usr/local mount hides it; move it to /usr/bin"},
 	}
 )
 
@@ -70,7 +70,7 @@ func Check(root, platform string) []Violation {
 	c.checkKernel()
 	c.checkModules(requiredModules)
 	c.checkLinks()
-	c.requireAny([]string{systemdPath, "sbin/init"}, "required as PID 1", c.root.checkExecutable)
+	c.requireAny([]string{systemdPath, "sbin/init"}, "required as PID 1; install systemd", c.root.checkExecutable)
 	if err := c.checkBinary("usr/bin/muster"); errors.Is(err, unix.ENOENT) {
 		c.failf("usr/bin/muster", "is missing; run `/usr/lib/muster/adopt ROOTFS VERSION` from a Muster OS image to "+
 			"install Muster and move the kernel into place")
@@ -85,7 +85,7 @@ func Check(root, platform string) []Violation {
 		c.failf(cmdlineFile, "%s", err)
 	}
 	for _, name := range requiredDirs {
-		c.require(name, c.root.checkDir)
+		c.require(name, c.root.checkDir, "create the directory")
 	}
 	for _, name := range persistentDirs {
 		c.checkPersistentDir(name)
@@ -98,7 +98,7 @@ func Check(root, platform string) []Violation {
 	if st, err := r.Stat("usr/bin"); err == nil && st.Uid != 0 {
 		c.failf("usr/bin", "is owned by UID %d instead of root; pack the rootfs as root or under fakeroot", st.Uid)
 	}
-	c.requireAny([]string{"sbin/mkfs.ext4", "usr/sbin/mkfs.ext4"}, "required to create file systems",
+	c.requireAny([]string{"sbin/mkfs.ext4", "usr/sbin/mkfs.ext4"}, "required to create file systems; install e2fsprogs",
 		c.root.checkExecutable)
 	for _, not := range forbiddenPaths {
 		if _, err := r.Lstat(not.path); err == nil {
@@ -120,9 +120,9 @@ func (c *checker) failf(name, format string, args ...any) {
 }
 
 // require records a violation if visit fails for name.
-func (c *checker) require(name string, visit func(name string) error) {
+func (c *checker) require(name string, visit func(name string) error, remedy string) {
 	if err := visit(name); err != nil {
-		c.failf(name, "%s", describeError(err))
+		c.failf(name, "%s; %s", describeError(err), remedy)
 	}
 }
 
@@ -173,7 +173,7 @@ func (c *checker) checkELF(start []byte) error {
 // checkPlatform returns an error unless platform is the wanted one or unknown ("").
 func (c *checker) checkPlatform(platform string) error {
 	if platform != "" && platform != c.want.OS+"/"+c.want.Architecture {
-		return fmt.Errorf("is built for %s, expected %s", platform, c.want.String())
+		return fmt.Errorf("is built for %s, expected %s; replace it, or check with --platform %[1]s", platform, c.want.String())
 	}
 	return nil
 }
@@ -236,14 +236,14 @@ func (c *checker) checkKernel() {
 	if name := path.Join(modulesDir, version); version != "" && c.root.checkDir(name) != nil {
 		c.failf(name, "is missing, so /boot/vmlinuz has no modules; install one kernel, and %s", runAdopt)
 	} else if version == "" && !slices.ContainsFunc(c.root.list(modulesDir), isDirectory) {
-		c.failf(modulesDir, "contains no kernel module directory")
+		c.failf(modulesDir, "contains no kernel module directory; install a kernel package")
 	}
 	if err := c.root.checkNonLink("boot/initrd"); err != nil {
 		c.failf("boot/initrd", "%s; %s", describeError(err), runAdopt)
 		return
 	}
 	if err := c.checkInitrd("boot/initrd"); err != nil {
-		c.failf("boot/initrd", "%s", err)
+		c.failf("boot/initrd", "%s; to rebuild it, %s", err, runAdopt)
 	}
 }
 
@@ -275,12 +275,12 @@ func (c *checker) checkRelease() {
 	case err != nil:
 		c.failf(name, "%s", describeError(err))
 	case name == "":
-		c.failf(rootfs.OSReleasePaths[0], "is missing (required for IMAGE_ID and IMAGE_VERSION); also tried /%s",
+		c.failf(rootfs.OSReleasePaths[0], "is missing (required for IMAGE_ID and IMAGE_VERSION); also tried /%s; install the base files",
 			rootfs.OSReleasePaths[1])
 	default:
 		for _, key := range []string{"IMAGE_ID", "IMAGE_VERSION"} {
 			if values[key] == "" {
-				c.failf(name, "%s is not set", key)
+				c.failf(name, "%s is not set; %s", key, runAdopt)
 			}
 		}
 	}

@@ -155,6 +155,10 @@ func completeTree(t testing.TB, exe []byte) string {
 
 const (
 	kernelHint = "; " + runAdopt
+	initrdHint = "; to rebuild it, " + runAdopt
+	isOther    = "is built for linux/arm64, expected linux/amd64; replace it, or check with --platform linux/arm64"
+	isOurs     = "is built for linux/amd64, expected linux/arm64; replace it, or check with --platform linux/amd64"
+	k3sHint    = "; use the binary of a K3s release"
 	noModules  = "is missing, so /boot/vmlinuz has no modules; install one kernel, and " + runAdopt
 )
 
@@ -185,11 +189,11 @@ func TestContractCheck_ReportsEachViolation(t *testing.T) {
 		"empty kernel": {write("boot/vmlinuz", nil), Violation{"/boot/vmlinuz", "is empty" + kernelHint}},
 		"damaged kernel": {
 			write("boot/vmlinuz", packedKernel(t, "6.1.0-56", strings.Repeat("nonsense", 1000))),
-			Violation{"/boot/vmlinuz", "is damaged: its payload cannot be decompressed"},
+			Violation{"/boot/vmlinuz", "is damaged: its payload cannot be decompressed; reinstall the kernel package"},
 		},
 		"truncated kernel": {
 			write("boot/vmlinuz", packedKernel(t, "6.1.0-56", "\x7fELF"+strings.Repeat("code", 10000))[:1100]),
-			Violation{"/boot/vmlinuz", "is damaged: its payload cannot be decompressed"},
+			Violation{"/boot/vmlinuz", "is damaged: its payload cannot be decompressed; reinstall the kernel package"},
 		},
 		"another kernel": {write("boot/vmlinuz", fakeKernel("6.9.9")), Violation{
 			"/usr/lib/modules/6.9.9",
@@ -212,26 +216,26 @@ func TestContractCheck_ReportsEachViolation(t *testing.T) {
 		}},
 		"modules":    {gone("usr/lib/modules"), Violation{"/usr/lib/modules/6.1.0-56", noModules}},
 		"initrd":     {gone("boot/initrd"), Violation{"/boot/initrd", "is missing" + kernelHint}},
-		"no archive": {write("boot/initrd", []byte("hello")), Violation{"/boot/initrd", "is not a cpio archive"}},
-		"no /init":   {write("boot/initrd", cpio(file{name: "x"})), Violation{"/boot/initrd", "contains no /init"}},
+		"no archive": {write("boot/initrd", []byte("hello")), Violation{"/boot/initrd", "is not a cpio archive" + initrdHint}},
+		"no /init":   {write("boot/initrd", cpio(file{name: "x"})), Violation{"/boot/initrd", "contains no /init" + initrdHint}},
 		"script as /init": {
 			write("boot/initrd", cpio(file{name: "init", body: "#!/bin/sh"})),
-			Violation{"/boot/initrd", "contains an /init that is not an ELF binary"},
+			Violation{"/boot/initrd", "contains an /init that is not an ELF binary" + initrdHint},
 		},
 		"another /init": {
 			write("boot/initrd", cpio(file{name: "./init", body: string(elfHeader(amd64))})),
-			Violation{"/boot/initrd", "contains an /init that is not muster-init"},
+			Violation{"/boot/initrd", "contains an /init that is not muster-init" + initrdHint},
 		},
 		"unsupported xz checksum": {
 			write("boot/initrd", append([]byte("\xfd7zXZ\x00\x00\x04"), make([]byte, 64)...)),
-			Violation{"/boot/initrd", "uses a checksum type that Linux does not support; compress it with `xz --check=crc32`"},
+			Violation{"/boot/initrd", "uses a checksum type that Linux does not support; compress it with `xz --check=crc32`" + initrdHint},
 		},
 		"truncated initrd": {
 			write("boot/initrd", cpio(file{name: "init", body: "12345"})[:113]),
-			Violation{"/boot/initrd", "is a truncated cpio archive"},
+			Violation{"/boot/initrd", "is a truncated cpio archive" + initrdHint},
 		},
 		"PID 1": {
-			gone("usr/lib/systemd"), Violation{"/usr/lib/systemd/systemd", "is missing (required as PID 1); also tried /sbin/init"},
+			gone("usr/lib/systemd"), Violation{"/usr/lib/systemd/systemd", "is missing (required as PID 1; install systemd); also tried /sbin/init"},
 		},
 		"muster": {gone("usr/bin/muster"), Violation{
 			"/usr/bin/muster", "is missing; run `/usr/lib/muster/adopt ROOTFS VERSION` from a Muster OS image to install Muster and move the kernel into place",
@@ -242,7 +246,7 @@ func TestContractCheck_ReportsEachViolation(t *testing.T) {
 		},
 		"foreign muster": {
 			write("usr/bin/muster", elfHeader(arm64)),
-			Violation{"/usr/bin/muster", "is built for linux/arm64, expected linux/amd64"},
+			Violation{"/usr/bin/muster", isOther},
 		},
 		"muster not executable": {
 			func(t *testing.T, root string) { require.NoError(t, os.Chmod(root+"/usr/bin/muster", 0o644)) },
@@ -250,28 +254,28 @@ func TestContractCheck_ReportsEachViolation(t *testing.T) {
 		},
 		"os-release": {
 			gone("usr/lib/os-release"),
-			Violation{"/etc/os-release", "is missing (required for IMAGE_ID and IMAGE_VERSION); also tried /usr/lib/os-release"},
+			Violation{"/etc/os-release", "is missing (required for IMAGE_ID and IMAGE_VERSION); also tried /usr/lib/os-release; install the base files"},
 		},
 		"no version": {
 			write("usr/lib/os-release", []byte("IMAGE_ID=box\n")),
-			Violation{"/etc/os-release", "IMAGE_VERSION is not set"},
+			Violation{"/etc/os-release", "IMAGE_VERSION is not set; " + runAdopt},
 		},
 		"boot loader": {
-			gone("usr/lib/muster/grub/BOOTX64.EFI"), Violation{"/usr/lib/muster/grub/BOOTX64.EFI", "is missing"},
+			gone("usr/lib/muster/grub/BOOTX64.EFI"), Violation{"/usr/lib/muster/grub/BOOTX64.EFI", "is missing; " + restoreLoader},
 		},
-		"directory":                   {gone("oem"), Violation{"/oem", "is missing"}},
-		"file instead of a directory": {write("home", []byte("x")), Violation{"/home", "is not a directory"}},
+		"directory":                   {gone("oem"), Violation{"/oem", "is missing; create the directory"}},
+		"file instead of a directory": {write("home", []byte("x")), Violation{"/home", "is not a directory; create the directory"}},
 		"mkfs": {
 			gone("usr/sbin/mkfs.ext4"),
-			Violation{"/sbin/mkfs.ext4", "is missing (required to create file systems); also tried /usr/sbin/mkfs.ext4"},
+			Violation{"/sbin/mkfs.ext4", "is missing (required to create file systems; install e2fsprogs); also tried /usr/sbin/mkfs.ext4"},
 		},
 		"a slot's files": {
 			write("usr/lib/muster/image/image.json", nil),
-			Violation{"/usr/lib/muster/image", "must not exist: Muster creates it when it writes a slot"},
+			Violation{"/usr/lib/muster/image", "must not exist: Muster creates it when it writes a slot; delete it"},
 		},
 		"muster in local": {
 			write("usr/local/bin/muster", nil),
-			Violation{"/usr/local/bin/muster", "must not exist: the /usr/local mount hides it"},
+			Violation{"/usr/local/bin/muster", "must not exist: the /usr/local mount hides it; move it to /usr/bin"},
 		},
 		"agent disabled": {
 			gone("usr/lib/systemd/system/multi-user.target.wants"),
@@ -305,10 +309,9 @@ func TestContractCheck_RejectsWrongArchitecture(t *testing.T) {
 		strings.Repeat("code", 1<<19)+"Linux version %s Linux version 6.1.0-56 (somebody@somewhere)"))))
 	writeFile(t, root, "usr/lib/muster/grub/BOOTX64.EFI", fakeEFIBinary(pe.IMAGE_FILE_MACHINE_ARM64))
 	writeFile(t, root, "usr/bin/k3s", string(elfHeader(arm64)))
-	const isOther, isOurs = "is built for linux/arm64, expected linux/amd64", "is built for linux/amd64, expected linux/arm64"
 	require.Equal(t, []Violation{
 		{"/boot/vmlinuz", isOther},
-		{"/usr/bin/k3s", isOther},
+		{"/usr/bin/k3s", isOther + k3sHint},
 		{"/usr/lib/muster/grub/BOOTX64.EFI", isOther},
 	}, Check(root, "linux/amd64"))
 
@@ -317,9 +320,9 @@ func TestContractCheck_RejectsWrongArchitecture(t *testing.T) {
 		require.NoError(t, os.Remove(filepath.Join(root, loaderDir, name)))
 	}
 	require.Equal(t, []Violation{
-		{"/boot/initrd", "contains an /init that " + isOurs},
+		{"/boot/initrd", "contains an /init that " + isOurs + initrdHint},
 		{"/usr/bin/muster", isOurs},
-		{"/usr/lib/muster/grub/BOOTAA64.EFI", "is missing"},
+		{"/usr/lib/muster/grub/BOOTAA64.EFI", "is missing; " + restoreLoader},
 	}, Check(root, "linux/arm64"))
 
 	writeFile(t, root, "usr/lib/muster/grub/BOOTAA64.EFI", fakeEFIBinary(pe.IMAGE_FILE_MACHINE_ARM64))

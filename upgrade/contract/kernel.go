@@ -104,7 +104,7 @@ func checkKernelPayload(kernel io.ReaderAt) error {
 			_, err = io.Copy(io.Discard, plain)
 		}
 		if err != nil {
-			return errors.New("is damaged: it cannot be decompressed")
+			return errors.New("is damaged: it cannot be decompressed; reinstall the kernel package")
 		}
 		return nil
 	}
@@ -128,7 +128,7 @@ func checkKernelPayload(kernel io.ReaderAt) error {
 	case image.IsCompressed(start):
 		plain, err := image.Decompress(payload)
 		if err != nil {
-			return errors.New("is damaged: its payload cannot be decompressed")
+			return errors.New("is damaged: its payload cannot be decompressed; reinstall the kernel package")
 		}
 		defer plain.Close()
 		packed = plain
@@ -141,7 +141,7 @@ func checkKernelPayload(kernel io.ReaderAt) error {
 			return nil
 		}
 	}
-	return errors.New("is damaged: its payload cannot be decompressed")
+	return errors.New("is damaged: its payload cannot be decompressed; reinstall the kernel package")
 }
 
 // Magic numbers of the formats that need special handling in a kernel or an initrd.

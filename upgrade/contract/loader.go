@@ -11,6 +11,8 @@ import (
 // loaderDir is the directory of GRUB in an image.
 const loaderDir = "usr/lib/muster/grub"
 
+const restoreLoader = "to restore GRUB, run /usr/lib/muster/adopt from a Muster OS image"
+
 // EFILoader returns the file name of GRUB for UEFI on a platform ("linux/arm64"). It is the firmware's default name for
 // removable media (UEFI specification 2.10, 3.5.1.1).
 func EFILoader(platform string) string {
@@ -30,10 +32,10 @@ func HasBIOS(platform string) bool {
 func (c *checker) checkLoaders() {
 	platform := c.want.String()
 	if HasBIOS(platform) {
-		c.require(loaderDir+"/boot.img", c.root.checkFile)
-		c.require(loaderDir+"/core.img", c.root.checkFile)
+		c.require(loaderDir+"/boot.img", c.root.checkFile, restoreLoader)
+		c.require(loaderDir+"/core.img", c.root.checkFile, restoreLoader)
 	}
-	c.require(loaderDir+"/"+EFILoader(platform), c.root.checkFile)
+	c.require(loaderDir+"/"+EFILoader(platform), c.root.checkFile, restoreLoader)
 	for _, name := range []string{EFILoader(platform), "shimx64.efi", "grubx64.efi"} { // the last two are for Secure Boot
 		c.checkEFIBinary(loaderDir + "/" + name)
 	}
@@ -48,7 +50,7 @@ func (c *checker) checkEFIBinary(name string) {
 	}
 	defer f.Close()
 	if platform := efiPlatform(f); platform == "" {
-		c.failf(name, "is not a UEFI executable")
+		c.failf(name, "is not a UEFI executable; %s", restoreLoader)
 	} else if err := c.checkPlatform(platform); err != nil {
 		c.failf(name, "%s", err)
 	}

@@ -50,7 +50,7 @@ func hiddenFileNotes(r *rootDir, mounts []string) (notes []Note) {
 		}
 		if len(files) > 0 {
 			notes = append(notes, Note{dir, "is persistent, so it hides the image's " + strings.Join(files, ", ") +
-				"; move these files to a path that is not, such as /usr/lib"})
+				"; move programs to /usr/bin, and other files to a path such as /usr/lib"})
 		}
 	}
 	return notes
