@@ -5,6 +5,7 @@
 package cli
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -68,7 +69,10 @@ Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 timeout,
 	addPlatformCommands(root)
 	ssh.AddRemoteRepair(root)
 	addGroups(root)
-	return cmdutil.FinishRoot(root)
+	cmdutil.FinishRoot(root).PersistentPreRunE = func(c *cobra.Command, args []string) error {
+		return cmp.Or(cmdutil.CheckTargetFlags(c, args), checkFlagLimits(c, args))
+	}
+	return root
 }
 
 // commandGroups are the sections of `muster --help`.

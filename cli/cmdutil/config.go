@@ -114,3 +114,10 @@ func ParseConfig(c *cobra.Command, name string, data []byte) (*config.Config, er
 	}
 	return cfg, nil
 }
+
+// WarnForMethod prints the settings of cfg that have no effect with a way of installing.
+func WarnForMethod(c *cobra.Command, cfg *config.Config, m config.Method) {
+	for _, w := range cfg.WarningsFor(m) {
+		fmt.Fprintln(c.ErrOrStderr(), "warning:", w)
+	}
+}

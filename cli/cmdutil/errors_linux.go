@@ -60,6 +60,7 @@ var (
 		{smoketest.ErrNoUEFI, "install it: `apt-get install ovmf` (Debian, Ubuntu; for arm64 qemu-efi-aarch64), " +
 			"`dnf install edk2-ovmf` (Fedora; edk2-aarch64)"},
 		{deploy.ErrNoISOLoader, "to restore GRUB, run /usr/lib/muster/adopt from a Muster OS image"},
+		{deploy.ErrTooSmall, "use a larger disk or --size, or reduce install.partitions"},
 		{deploy.ErrNotADiskImage, "`muster deploy disk` builds a disk image from an OS image"},
 		{deploy.ErrReadBack, "the USB drive, SD card or reader is faulty, or smaller than it reports. Use another one"},
 		{unix.EBUSY, "another process is using the device or mount. Run the same command again"},

@@ -69,7 +69,7 @@ func (f *Flags) AddBundle(c *cobra.Command) {
 // Read converts the flags and the configuration to disk options. reference is empty if the image is already present.
 // All input is validated before anything is fetched or written.
 func (f *Flags) Read(
-	c *cobra.Command, reference string,
+	c *cobra.Command, reference string, method config.Method,
 ) (o deploy.DiskOptions, cfg *config.Config, err error) {
 	o.Image, o.Bundle, o.ExtraCmdline = reference, f.bundle, f.Cmdline
 	if f.bundle != "" && reference == "" {
@@ -93,6 +93,7 @@ func (f *Flags) Read(
 	if err != nil {
 		return o, nil, err
 	}
+	cmdutil.WarnForMethod(c, cfg, method)
 	err = setConfig(&o, text, cfg)
 	return o, cfg, err
 }
@@ -127,7 +128,7 @@ on first boot. Requires root, and --privileged in a container.
 			if err != nil {
 				return cmdutil.UsageError(err)
 			}
-			return flags.makeFile(c, args, func(o deploy.DiskOptions) (deploy.Result, error) {
+			return flags.makeFile(c, args, config.ByDiskImage, func(o deploy.DiskOptions) (deploy.Result, error) {
 				o.Size = bytes
 				return deploy.Disk(c.Context(), o)
 			})
@@ -156,7 +157,7 @@ root, xorriso and temporary space of twice the ISO's size next to FILE.
 		Example: `  muster deploy iso registry.example/os:v8 --config site.yaml --out installer.iso
   dd if=installer.iso of=/dev/sdX bs=4M conv=fsync status=progress`,
 		RunE: func(c *cobra.Command, args []string) error {
-			return flags.makeFile(c, args, func(o deploy.DiskOptions) (deploy.Result, error) {
+			return flags.makeFile(c, args, config.ByInstaller, func(o deploy.DiskOptions) (deploy.Result, error) {
 				return deploy.ISO(c.Context(), o)
 			})
 		},
@@ -174,13 +175,13 @@ func addOutFlag(c *cobra.Command) {
 
 // makeFile calls do to build a file from an image, shows its progress and prints the result.
 func (f *Flags) makeFile(
-	c *cobra.Command, args []string, do func(deploy.DiskOptions) (deploy.Result, error),
+	c *cobra.Command, args []string, method config.Method, do func(deploy.DiskOptions) (deploy.Result, error),
 ) error {
 	reference, out := cmdutil.OptionalArg(args), c.Flag("out").Value.String()
 	if reference == "" || out == "" {
 		return cmdutil.MissingError(c, "IMAGE and --out")
 	}
-	o, _, err := f.Read(c, reference)
+	o, _, err := f.Read(c, reference, method)
 	if err != nil {
 		return err
 	}

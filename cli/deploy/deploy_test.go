@@ -3,6 +3,7 @@ package deploy
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/clitest"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -69,10 +71,24 @@ func TestDeployFlags_ApplyInstallSettings(t *testing.T) {
 	}
 	c := &cobra.Command{}
 	c.SetContext(t.Context())
-	o, _, err := f.Read(c, "dir:/")
+	o, _, err := f.Read(c, "dir:/", config.ByDiskImage)
 	require.NoError(t, err)
 	require.Equal(t, deploy.Sizes{State: 4000 << 20}, o.Sizes)
 	require.Equal(t, "debug quiet", o.ExtraCmdline)
+}
+
+func TestDeployCommands_NameKeysThatTheirMethodIgnores(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	const file = "#cloud-config\nk3s.enabled: true\ninstall: {device: /dev/sda, partitions: {oem: {size: 128}}}\n"
+	absent, out := filepath.Join(t.TempDir(), "absent"), filepath.Join(t.TempDir(), "out")
+	for command, want := range map[string][2]bool{"iso": {false, false}, "disk": {true, false}, "flash": {true, true}} {
+		source := map[bool]string{true: absent, false: "dir:" + absent}[command == "flash"]
+		stderr := clitest.Run(t, file, "deploy", command, source, "--config", "-", "--out", out).Stderr
+		require.Equal(t, want, [2]bool{
+			strings.Contains(stderr, "install.device: has no effect"),
+			strings.Contains(stderr, "install.partitions.oem.size: has no effect"),
+		}, "%s: %s", command, stderr)
+	}
 }
 
 func TestParseSize_ParsesSuffixes(t *testing.T) {

@@ -56,10 +56,7 @@ at the end. Writing a file does not require root.`,
 				if err != nil {
 					return err
 				}
-				if cfg.Install.Partitions != (config.Partitions{}) {
-					fmt.Fprintln(c.ErrOrStderr(), "warning: install.partitions is ignored, because the disk "+
-						"image is already partitioned; use `muster deploy disk --config FILE` to change the partitions")
-				}
+				cmdutil.WarnForMethod(c, cfg, config.ByFlash)
 				configData, extra = text, cfg.Install.ExtraCmdline
 			}
 			if confirm.DryRun() && out != "" {

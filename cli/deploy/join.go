@@ -140,6 +140,10 @@ func join(c *cobra.Command, given []byte, k3s string) (err error) {
 			return cmdutil.WrapInterrupted(err, "nothing was changed")
 		}
 	}
+	cmdutil.WarnForMethod(c, cfg, config.ByPackage)
+	if c.Flags().Changed("k3s") && !cfg.K3s.Enabled {
+		cmdutil.Warnf(c, "--k3s has no effect, because K3s is off; set k3s.enabled: true")
+	}
 	hostCfg, port := hostos.Config{Site: given}, cfg.P2P.VPN.Port
 	if cfg.K3s.Enabled {
 		if hostCfg.K3s, _, err = findK3s(c, host, cfg, k3s); err != nil {
@@ -220,7 +224,8 @@ func upgradeK3s(c *cobra.Command, host hostos.Host, wanted string) error {
 func parseSiteConfig(c *cobra.Command, text []byte) (*config.Config, error) {
 	cfg, err := cmdutil.ParseConfig(c, "configuration", text)
 	if err == nil && cfg.P2P.NetworkToken == "" && !cfg.IsStandalone() {
-		err = cmdutil.UsageError(errors.New("the configuration has no p2p.network_token"))
+		err = cmdutil.UsageError(errors.New("the configuration has no p2p.network_token; set it to join a site, " +
+			"or set k3s.enabled: true for a standalone cluster"))
 	}
 	return cfg, err
 }
@@ -256,6 +261,9 @@ func checkAlreadyJoined(c *cobra.Command, host hostos.Host, wanted *config.Confi
 		return false, refusedError("this machine belongs to another site; run `muster node leave` first. To keep " +
 			"a standalone cluster instead, set p2p.network_token in " + hostos.SiteFile + " and run `systemctl restart " +
 			"muster`")
+	}
+	if c.Flags().Changed("config") {
+		cmdutil.Warnf(c, "--config has no effect on a node; to change the site's configuration, run `muster config apply FILE`")
 	}
 	_, err = fmt.Fprintln(c.OutOrStdout(), "this machine has already joined the site; run `muster status` for "+
 		"details")

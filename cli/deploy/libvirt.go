@@ -120,7 +120,7 @@ func removeLibvirtSite(c *cobra.Command, confirm *cmdutil.Confirmation) error {
 
 func (f libvirtFlags) run(c *cobra.Command, reference string) error {
 	ctx := c.Context()
-	o, _, err := f.image.Read(c, reference)
+	o, _, err := f.image.Read(c, reference, config.ByDiskImage)
 	if err != nil {
 		return err
 	}
@@ -249,6 +249,7 @@ func (f libvirtFlags) completeConfig(c *cobra.Command, files *libvirtFiles) (_ [
 	if cfg, err = cmdutil.ParseConfig(c, "generated configuration", text); err != nil {
 		return nil, nil, err
 	}
+	cmdutil.WarnForMethod(c, cfg, config.ByDiskImage)
 	if err := libvirt.CheckConfig(cfg, f.nodes); err != nil {
 		return nil, nil, cmdutil.UsageError(fmt.Errorf("the site can never form with --nodes %d: %w. %s", f.nodes, err, remedy))
 	}

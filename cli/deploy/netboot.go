@@ -55,7 +55,7 @@ Requires root, UDP ports 67, 69 and 4011, and TCP port 4011.
 		if reference == "" || flags.config == "" || window.IsEmpty() {
 			return cmdutil.MissingError(c, "IMAGE, --config and --max")
 		}
-		o, cfg, err := flags.Read(c, reference)
+		o, cfg, err := flags.Read(c, reference, config.ByInstaller)
 		if err != nil {
 			return err
 		}

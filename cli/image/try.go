@@ -68,7 +68,7 @@ stages:
 `
 
 func runSmokeTest(c *cobra.Command, f *deploycmd.Flags, reference string, timeout time.Duration, console bool) error {
-	disk, cfg, err := f.Read(c, reference)
+	disk, cfg, err := f.Read(c, reference, config.ByDiskImage)
 	if err != nil {
 		return err
 	}

@@ -50,7 +50,7 @@ the installation there is unattended: it selects a disk and reboots.`,
 			if device == "" || (source == "" && !live) {
 				return cmdutil.MissingError(c, "IMAGE and --device")
 			}
-			o, cfg, err := flags.Read(c, source)
+			o, cfg, err := flags.Read(c, source, config.ByDiskImage)
 			if err != nil {
 				return err
 			}

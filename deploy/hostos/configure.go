@@ -140,7 +140,7 @@ func waitForAgent(ctx context.Context, probe func(context.Context) error) error 
 		}
 		// Without a journal the line is empty.
 		line, _ := process.Output(ctx, "journalctl", "--unit="+agentUnit, "--lines=1", "--output=cat", "--no-pager")
-		return fmt.Errorf("the agent failed to start: %s", strings.TrimSpace(line))
+		return fmt.Errorf("the agent failed to start: %s; `journalctl -u muster` has its log", strings.TrimSpace(line))
 	}
 	return nil
 }

@@ -64,7 +64,8 @@ func ChooseInterface(ifaces []Interface, name string) (Interface, error) {
 	}
 	switch {
 	case len(ifaces) == 0:
-		return Interface{}, fmt.Errorf("%w: no interface is up with an IPv4 address", ErrChooseInterface)
+		return Interface{}, fmt.Errorf("%w: no interface is up with an IPv4 address; connect this machine to "+
+			"the LAN of the new machines", ErrChooseInterface)
 	case name != "":
 		return Interface{}, fmt.Errorf("%w: %s is down or has no IPv4 address; available "+
 			"interfaces: %s", ErrChooseInterface, name,

@@ -39,7 +39,7 @@ func TestInstall_DiskBootsWithBIOSAndUEFI(t *testing.T) {
 	if own == free {
 		free = "/dev/vda"
 	}
-	requireRefused(install+" --config /run/site.yaml", 2, "--device are required")
+	requireRefused(install+" --config /run/site.yaml", 2, "without --device")
 	requireRefused(install+" --config /run/site.yaml --device "+own+" --yes", 4, own)
 	requireRefused(install+" --config /run/site.yaml --device "+free+" </dev/null", 2, "--yes")
 	require.Contains(t, m.sh(install+" --config /run/site.yaml --device "+free+" --dry-run"), "COS_PERSISTENT")
