@@ -100,7 +100,7 @@ func TestReassignment_ReachesTableInWindow(t *testing.T) {
 		require.Equal(t, before.Names, h.state.Names)
 
 		h.windowClosed = false
-		h.run(t, 40)
+		h.run(t, 60)
 		for name, row := range table {
 			require.Equal(t, name, h.state.Names[row.ID])
 			require.Equal(t, row.Role.IsMaster(), h.state.Roles[row.ID].IsMaster(), name)

@@ -170,7 +170,7 @@ func (s *simulation) input() roles.Input {
 		h.WitnessReachable = h.Alive && s.state.Roles[id].IsMaster() && !s.witnessDown
 		h.HoldsLease = h.HoldsLease || h.Drained
 		if m.volumes {
-			in.Bindings[s.state.KubernetesName(id)] = "a local volume"
+			in.Bindings[cmp.Or(s.state.KubernetesName(id), s.state.RemovedNames[id])] = "a local volume"
 		}
 		if h.Alive && (m.ready || !s.state.Policy.Kubernetes) {
 			h.ReadyFor = s.now - s.lastSeen[id]
