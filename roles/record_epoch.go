@@ -10,7 +10,8 @@ import (
 // KeyEpoch is the key of the Kubernetes cluster's Epoch.
 const KeyEpoch = "epoch"
 
-// Epoch is one attempt to initialise a Kubernetes cluster, with its CA hash once it has succeeded.
+// Epoch is one attempt to initialise a Kubernetes cluster, with its CA hash once it has succeeded. The restore of another
+// cluster's snapshot also begins one.
 type Epoch struct {
 	N    int    `json:"n"` // counts from 1
 	Init NodeID `json:"init"`

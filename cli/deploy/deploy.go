@@ -147,8 +147,8 @@ func newISOCommand() *cobra.Command {
 		Use: "iso IMAGE --out FILE", Args: cobra.MaximumNArgs(1), ValidArgsFunction: cmdutil.CompleteOneReference,
 		Short: "Build a self-installing ISO image",
 		Long: `Build an ISO image for a CD or USB drive. A machine that boots it (BIOS or UEFI)
-installs the OS image and the configuration on its empty disk, then reboots. If Muster
-is already installed, the machine boots from its disk instead.
+installs the OS image and the configuration on its smallest suitable empty disk, then
+reboots. If Muster is already installed, the machine boots from its disk instead.
 
 The ISO contains the network token, so anyone who has it can join the site. Requires
 root, xorriso and temporary space of twice the ISO's size next to FILE.

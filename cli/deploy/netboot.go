@@ -30,8 +30,8 @@ func newNetbootCommand() *cobra.Command {
 		Use: "netboot IMAGE --config FILE --max N", Args: cobra.MaximumNArgs(1), ValidArgsFunction: cmdutil.CompleteOneReference,
 		Short: "Install machines over PXE",
 		Long: `Run a PXE server alongside the LAN's existing DHCP server. Each machine that boots from
-the network installs the image and the configuration on its empty disk, and reboots as a
-node.
+the network installs the image and the configuration on its smallest suitable empty disk,
+and reboots as a node.
 
 Enrolment ends after --max machines or after --for. If it ends early, the exit code is
 3. After an interruption, run the same command to resume; no machine is counted or

@@ -1,6 +1,6 @@
 // Package rollout plans when a site's nodes may restart. Most of it concerns rolling OS upgrades: which machine
-// upgrades next, how many may be unavailable, and when a faulty image halts the rollout. Requested reboots and K3s
-// restarts on masters use the same leases ([RestartRequest]).
+// upgrades next, how many may be unavailable, and when a faulty image halts the rollout. Requested reboots, K3s
+// restarts on masters, and changes of a node's name or role use the same leases ([RestartRequest]).
 //
 // The package is pure. It maps the ledger state, the machines' reported status and the time to the coordinator's next
 // decisions. The same input gives the same decisions on every machine.
@@ -56,6 +56,7 @@
 //   - K3s on a master advances one minor version at a time, and is never newer on a worker than on any master.
 //   - An application is tried only after its OS, and a rollback returns only to one that has passed its trial, never
 //     across one that forbids it.
-//   - An [Interruption] begins outside the maintenance window only if it is urgent, is a repair, or has nothing to interrupt.
+//   - An [Interruption] begins outside the maintenance window only if it is urgent, is a repair, has nothing to interrupt,
+//     or completes a change of the number of masters.
 //   - Every online machine reaches the target or reports why not.
 package rollout

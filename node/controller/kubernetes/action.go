@@ -131,6 +131,7 @@ func nextAction(s dataState) action {
 // wipeIfSuperseded wipes data that the site has superseded:
 //   - data of an abandoned epoch: an init master that was offline for too long returns with its own cluster, which no
 //     node may ever join
+//   - data from before the restore of another cluster's snapshot
 //   - a server's data from before a ledger recovery that did not keep this node
 //   - data from before this node was replaced or promoted
 func (s dataState) wipeIfSuperseded() action {
