@@ -76,7 +76,8 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 		isNewMaster := s.State.Roles[id].IsMaster() && n.health.Installing
 		m.Joining = m.Joining || (isNewMaster && IsJoiningEtcd(s.State, n.health))
 		generation := s.State.RoleGenerations[id]
-		isRejoining := m.Alive && (generation.IsPending() || (generation.N > 0 && n.health.Installing))
+		hasNoNode := generation.IsPending() || (generation.N > 0 && n.health.Installing)
+		isRejoining := m.Alive && hasNoNode
 		if isRejoining || n.health.Drained || slices.Contains(s.State.Reassignments.Pending, id) {
 			p.Reassigning = append(p.Reassigning, m.ID)
 		}

@@ -226,9 +226,9 @@ func (p *planner) repairMaster(id roles.NodeID) {
 func (p *planner) hasFailedToJoin(id roles.NodeID) bool {
 	h := p.Health[id]
 	hasRejoined := p.State.HasEtcd() && p.State.RoleGenerations[id].N > 0
-	isOverdue := p.IsAlive(id) && h.UnreadyFor >= readyTimeout
+	isOverdue := p.IsAlive(id) && h.UnreadyFor >= readyTimeout && !h.IsEtcdVoter()
 	wasOffline := func(master roles.NodeID) bool { return p.Health[master].AliveFor < readyTimeout }
-	return hasRejoined && isOverdue && !h.IsEtcdVoter() && !slices.ContainsFunc(slotHolders(p.State), wasOffline)
+	return hasRejoined && isOverdue && !slices.ContainsFunc(slotHolders(p.State), wasOffline)
 }
 
 // replaceStalledMaster gives the role of a master that has failed to join to a stable worker, if there is one. Each such
