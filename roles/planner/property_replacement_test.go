@@ -13,7 +13,7 @@ import (
 
 // toggleLease grants or releases a machine's restart lease.
 func (h *stateMachine) toggleLease(t *rapid.T) {
-	m := h.nodes[h.pick(t, func(roles.NodeID, *simNode) bool { return true })]
+	m := h.nodes[h.pick(t, func(id roles.NodeID, _ *simNode) bool { return id != h.drained })]
 	m.lease = !m.lease
 }
 
@@ -40,10 +40,11 @@ func (h *stateMachine) corruptMaster(t *rapid.T) {
 	h.corrupt(h.pick(t, func(id roles.NodeID, m *simNode) bool { return m.up && h.memberOf(id) != "" }))
 }
 
-// lacksData reports whether an etcd member has lost its data. Losing another could then cost the quorum permanently.
+// lacksData reports whether an etcd member has lost its data, or is about to wipe it. Losing another could then cost the
+// quorum permanently.
 func (h *stateMachine) lacksData() bool {
 	return slices.ContainsFunc(slices.Collect(maps.Values(h.etcd)), func(id roles.NodeID) bool {
-		return h.nodes[id].corrupt || h.nodes[id].data.Epoch == 0
+		return h.nodes[id].corrupt || h.nodes[id].data.Epoch == 0 || h.state.RoleGenerations[id].IsPending()
 	})
 }
 

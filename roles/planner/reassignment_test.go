@@ -41,6 +41,7 @@ func (s *simulation) stepLease() {
 			s.drained = ""
 		}
 	} else if due != "" && s.inService(due) && !s.windowClosed {
+		s.nodes[due].lease = false // a node has one lease at a time
 		s.drained = due
 	}
 }
