@@ -65,6 +65,13 @@ func (n *Node) Run(ctx context.Context) error {
 			return endOf(ctx, err)
 		}
 	}
+	// K3s writes this file whether or not kube-proxy runs (pkg/agent/config/config.go, get).
+	if err := n.fetchCertificates(ctx, supervisor.ProxyCertificate); err != nil {
+		return endOf(ctx, err)
+	}
+	if _, err := n.writeKubeconfig("kubeproxy", supervisor.ProxyCertificate); err != nil {
+		return err
+	}
 	config, err := n.clientConfig()
 	if err != nil {
 		return err

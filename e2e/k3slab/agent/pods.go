@@ -30,7 +30,7 @@ func (n *Node) runPods(ctx context.Context, mirrors *registries.Config) error {
 	if err := pki.WriteFile(n.path("client-ca.crt"), authority, 0o644); err != nil {
 		return err
 	}
-	if err := n.fetchCertificates(ctx, supervisor.ProxyCertificate, supervisor.ControllerCertificate); err != nil {
+	if err := n.fetchCertificates(ctx, supervisor.ControllerCertificate); err != nil {
 		return endOf(ctx, err)
 	}
 	node := pods.Node{
@@ -38,7 +38,7 @@ func (n *Node) runPods(ctx context.Context, mirrors *registries.Config) error {
 		ClusterCIDR: n.cluster.ClusterIPRange, ClusterDNS: n.cluster.ClusterDNS,
 		NoFlannel: n.cluster.FlannelBackend == "none", CloudProvider: n.cloudProvider(),
 		Labels: parseLabels(n.Options.List("node-label")), Taints: taints,
-		ClientCA: n.path("client-ca.crt"), Kubelet: n.path("kubelet.kubeconfig"),
+		ClientCA: n.path("client-ca.crt"), Kubelet: n.path("kubelet.kubeconfig"), Proxy: n.path("kubeproxy.kubeconfig"),
 		KubeletArgs: n.Options.List("kubelet-arg"),
 		Registries:  mirrors.ContainerdConfig(n.path(hostsDir)),
 	}
@@ -46,9 +46,6 @@ func (n *Node) runPods(ctx context.Context, mirrors *registries.Config) error {
 		node.AddonImages = filepath.Join(dir, "images")
 	}
 	node.ServingCert, node.ServingKey = pki.Pair(n.path(supervisor.ServingCertificate))
-	if node.Proxy, err = n.writeKubeconfig("kubeproxy", supervisor.ProxyCertificate); err != nil {
-		return err
-	}
 	if node.Controller, err = n.writeKubeconfig("k3scontroller", supervisor.ControllerCertificate); err != nil {
 		return err
 	}
