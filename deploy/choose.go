@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/datadisk"
 )
 
 // ErrInstalled means that a disk of this machine already holds a complete installation. Choose returns that disk along
@@ -98,7 +99,9 @@ func (s DiskSelector) pick(found []disk, minSize int64) (Device, error) {
 		return pickConfirmed(found, s.Confirmed, minSize)
 	}
 	fixed := fixedDisks(found)
-	isAmbiguous := func(name string) bool { return len(fixed) > 1 && !isStableName(name) }
+	// A lone data disk has outlived the system disk, and has taken over its kernel name.
+	hasSeveral := len(fixed) > 1 || slices.ContainsFunc(fixed, func(d disk) bool { return d.matches(datadisk.Link) })
+	isAmbiguous := func(name string) bool { return hasSeveral && !isStableName(name) }
 	s.Wipe = slices.DeleteFunc(slices.Clone(s.Wipe), isAmbiguous)
 	isAuto := s.Device == "" || s.Device == "auto"
 	selected := found

@@ -16,6 +16,7 @@ import (
 
 	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/datadisk"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -97,6 +98,17 @@ func TestChoose_AppliesDiskSelectionRule(t *testing.T) {
 		require.Error(t, err)
 		require.Equal(t, c.other, errors.As(err, new(OccupiedError)), "%v", c.disks)
 	}
+}
+
+// The system disk has failed, and the firmware has fallen back to the installer.
+func TestChoose_ErasesDataDiskOnlyByStableName(t *testing.T) {
+	const name = "/dev/disk/by-id/nvme-ACME_2"
+	data := Device{Path: "/dev/nvme0n1", Size: 2e12, Contents: []string{"x"}, Aliases: []string{name, datadisk.Link}}
+	found := []disk{{Device: data}}
+	_, err := DiskSelector{Wipe: []string{"/dev/nvme0n1"}}.choose(found, 1)
+	require.ErrorContains(t, err, "install.wipe: "+name)
+	_, err = DiskSelector{Wipe: []string{name}}.choose(found, 1)
+	require.NoError(t, err)
 }
 
 // Each case runs with the kernel's names in both orders (omni#1090).

@@ -26,6 +26,8 @@ const (
 	mib = 1 << 20
 	// label is that of the file system, and of its LUKS header if it is encrypted.
 	label = "MUSTER_DATA"
+	// Link is the name that udev gives to a data disk.
+	Link = "/dev/disk/by-label/" + label
 	// minSize, in bytes, leaves out config drives, which hypervisors attach as disks.
 	minSize = 1 << 30
 	// samples is the number of intervals at which a disk is searched for data. Reading all of it would take hours.
