@@ -72,14 +72,10 @@ func (s Spec) addKubeletDefault(lists map[string][]string, arg string) {
 	}
 }
 
-// listFlags returns Muster's values for the repeatable flags that the user may also set. If the user's arguments
-// replace Muster's, only those for Pod Security remain, which the user has asked for.
+// listFlags returns Muster's values for the repeatable flags that the user may also set.
 func (s Spec) listFlags() map[string][]string {
 	all := map[string][]string{}
 	s.addPodSecurityFlags(all)
-	if s.ReplaceArgs {
-		return all
-	}
 	s.addKubeletDefault(all, authzCacheTTLArg)
 	if s.Role == Server {
 		maps.Copy(all, s.electionFlags())

@@ -64,11 +64,7 @@ func TestSpecRender_MatchesGoldenFiles(t *testing.T) {
 		"tls-sans": with(initMaster(), func(s *Spec) {
 			s.TLSSANs = []string{"192.168.7.9", "api.example", "192.168.7.9"}
 		}),
-		"replace-args": with(joiningServer(), func(s *Spec) {
-			s.TLSSANs, s.ReplaceArgs, s.Args = []string{"192.168.7.9"}, true, []string{"--tls-san=mine"}
-		}),
-		"agent-replace-args": with(worker(), func(s *Spec) { s.ReplaceArgs = true }),
-		"ipv6":               with(worker(), func(s *Spec) { s.NodeIP = netip.MustParseAddr("fd00::4") }),
+		"ipv6": with(worker(), func(s *Spec) { s.NodeIP = netip.MustParseAddr("fd00::4") }),
 		"odd-characters": with(initMaster(), func(s *Spec) {
 			s.ServerToken, s.AgentToken = "yes:\"it's\"#1%s", "0x10"
 		}),

@@ -139,11 +139,9 @@ type Spec struct {
 	// Mirror is the URL of a registry that containerd tries first for every image, or empty. Setting it requires a
 	// restart; clearing it takes effect at the next start.
 	Mirror string
-	// Args and Env come from the user and are appended to Muster's. With ReplaceArgs, they replace Muster's unreserved
-	// flags, such as the TLSSANs.
-	Args        []string
-	Env         map[string]string
-	ReplaceArgs bool
+	// Args and Env come from the user and are appended to Muster's.
+	Args []string
+	Env  map[string]string
 	// NoProxy lists the networks and domains that bypass a proxy set in Env. It takes effect at the next start.
 	NoProxy []string
 	// CABundleHash identifies the additional CAs that the machine trusts. K3s reads them only at startup.

@@ -10,7 +10,7 @@ import (
 )
 
 func TestPodSecurity_ConfiguresKubeletsAndAPIServers(t *testing.T) {
-	for _, spec := range []Spec{worker(), joiningServer(), with(joiningServer(), func(s *Spec) { s.ReplaceArgs = true })} {
+	for _, spec := range []Spec{worker(), joiningServer()} {
 		require.NotContains(t, spec.listFlags()["kubelet-arg"], "seccomp-default=true")
 		before, err := spec.startConfig("v1")
 		require.NoError(t, err)

@@ -21,11 +21,6 @@ func TestSpecArgv_KeepsSiteSANsWithUserSANs(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, args, "api.example.com")
 	require.Contains(t, args, "--tls-san=192.168.1.100")
-
-	s.ReplaceArgs = true
-	args, err = s.argv()
-	require.NoError(t, err)
-	require.NotContains(t, args, "--tls-san=192.168.1.100")
 }
 
 func TestSpecArgv_KeepsKubeletArgWithUserArgs(t *testing.T) {

@@ -49,7 +49,7 @@ func (s specInput) spec() (k3s.Spec, condition.Condition) {
 	spec := k3s.Spec{
 		Role: k3s.Server, NodeName: s.state.Names[s.self], NodeIP: s.nodeIP,
 		AgentToken: s.agentToken, Args: slices.Clone(settings.Args), Env: settings.Env,
-		ReplaceArgs: settings.ReplaceArgs, NoProxy: s.noProxy(), CABundleHash: strings.Join(s.config.CACerts, "\n"),
+		NoProxy: s.noProxy(), CABundleHash: strings.Join(s.config.CACerts, "\n"),
 		FilesDigest: s.filesDigest, PodSecurity: s.config.K3s.HasPodSecurity(),
 	}
 	for _, label := range s.state.Row(s.self).Labels {
