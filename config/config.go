@@ -138,7 +138,7 @@ type K3s struct {
 	Enabled          bool
 	Args             Args
 	Env              Env
-	ReplaceArgs      bool
+	ReplaceArgs      bool // ignored
 	ReplaceEnv       bool // ignored
 	EmbeddedRegistry bool
 	PodSecurity      string // see HasPodSecurity

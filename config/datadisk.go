@@ -54,5 +54,8 @@ func (r rules) checkDataDisk() {
 	case c.Install.Device != "auto" && !strings.HasPrefix(c.Install.Device, "/dev/disk/"):
 		r.Warnf(c.Origin("install.device"), "install.device", "a machine with a data disk will not install, because this "+
 			"name can mean either disk; use auto for the smallest empty disk, or a path such as /dev/disk/by-id/nvme-ACME_*")
+	case slices.ContainsFunc(c.Install.Wipe, func(name string) bool { return !strings.HasPrefix(name, "/dev/disk/") }):
+		r.Warnf(c.Origin("install.wipe"), "install.wipe", "has no effect on a machine with a data disk, where this name can "+
+			"mean either disk; use the system disk's path under /dev/disk/by-path or /dev/disk/by-id")
 	}
 }

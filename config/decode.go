@@ -136,7 +136,7 @@ func (d *decoder) decodeLeaf(key string, f *Field, n *tree.Node) {
 		return
 	}
 	d.config.origins[key] = n.Origin
-	if f.IgnoredReason != "" {
+	if staysOff := f.Default == "false" && n.IsZero(); f.IgnoredReason != "" && !staysOff {
 		d.Warnf(n.Origin, key, "has no effect: %s", f.IgnoredReason)
 	}
 }

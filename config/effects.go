@@ -36,8 +36,6 @@ func (c *Config) fileLimits() []limit {
 	hasExternalDB := hasToken && p.Auto.HA.ExternalDB != ""
 	usesEtcd := hasToken && (p.Auto.HA.Enable || p.JoinOnly)
 	verifies, isCosignSet := tree.ParseBool(stringAt(c.root, "cosign"))
-	// K3s reads these flags only for its embedded etcd (pkg/cluster/managed.go).
-	etcdFlags := flags.WithPrefix("etcd-")
 	return []limit{
 		{
 			!hasToken,
@@ -49,14 +47,14 @@ func (c *Config) fileLimits() []limit {
 				"with p2p.minimum_nodes: 1 if there is only one machine",
 		},
 		{
-			!hasToken, "k3s-agent.enabled k3s-agent.args k3s-agent.env k3s-agent.replace_args",
+			!hasToken, "k3s-agent.enabled k3s-agent.args k3s-agent.env",
 			"only a site has workers; give all machines the same p2p.network_token, and this one p2p.role: worker " +
 				"(to join an external cluster, see docs/reference/kairos.md)",
 		},
 		{
 			!mayGetK3s,
-			`k3s.args k3s.env k3s.replace_args k3s.embedded_registry k3s.binary k3s.url k3s.sha256 k3s-agent.args k3s-agent.env
-			k3s-agent.replace_args applications.values upgrade.wait_for p2p.auto.ha.external_db p2p.failover_after
+			`k3s.args k3s.env k3s.embedded_registry k3s.binary k3s.url k3s.sha256 k3s-agent.args k3s-agent.env
+			applications.values upgrade.wait_for p2p.auto.ha.external_db p2p.failover_after
 			p2p.private_api p2p.trusted_networks`,
 			"K3s is off; set k3s.enabled: true",
 		},
@@ -71,7 +69,8 @@ func (c *Config) fileLimits() []limit {
 			"the site assigns the roles; to make this machine a worker, set p2p.role: worker",
 		},
 		{
-			p.Role == "worker" && len(c.k3sFlags(false)) == 0, "--kubelet-arg --kube-proxy-arg --node-label --resolv-conf",
+			p.Role == "worker" && len(c.k3sFlags(false)) == 0,
+			"--kubelet-arg --kube-proxy-arg --node-label --resolv-conf --snapshotter --private-registry --pause-image",
 			"p2p.role is worker, and k3s.args is for masters; repeat such flags in k3s-agent.args",
 		},
 		{!p.Auto.HA.Enable, "p2p.auto.ha.master_nodes", "p2p.auto.ha.enable is false; remove that key for several masters"},
@@ -95,22 +94,53 @@ func (c *Config) fileLimits() []limit {
 		{c.Install.PowerOff, "install.reboot", "install.poweroff takes precedence; keep only one of the two"},
 		{isCosignSet && !verifies, "cosign-key", "no signature is verified; remove cosign: false"},
 		{
-			true, "k3s.env.INSTALL_K3S_EXEC k3s-agent.env.INSTALL_K3S_EXEC",
-			"Muster does not run K3s's installation script; put the flags in k3s.args or k3s-agent.args",
-		},
-		{
 			true, `k3s.env.INSTALL_K3S_VERSION k3s.env.INSTALL_K3S_CHANNEL k3s-agent.env.INSTALL_K3S_VERSION
 			k3s-agent.env.INSTALL_K3S_CHANNEL`,
 			"Muster does not run K3s's installation script; " + k3sVersionHint + ", or pass it to `muster deploy join --k3s`",
 		},
+		{
+			true, "k3s.env.INSTALL_K3S_EXEC k3s-agent.env.INSTALL_K3S_EXEC" + c.scriptVariables(),
+			"Muster does not run K3s's installation script; remove this, and put any flags in k3s.args or k3s-agent.args",
+		},
 		{hasK3s && hasExternalDB, etcdFlags, "p2p.auto.ha.external_db replaces etcd; configure and back up that database itself"},
-		{hasK3s && !usesEtcd, etcdFlags, "a single master uses SQLite, which `muster snapshot` backs up; " + flags.EtcdHint},
+		{hasK3s && !usesEtcd, etcdFlags, sqliteAdvice},
 		{hasK3s && !hasExternalDB, flags.WithPrefix("datastore-"), "there is no external datastore; set p2p.auto.ha.external_db"},
 		// Flannel uses these only with a node's external address, or an IPv6 pod range (pkg/agent/flannel).
 		{hasK3s, "--flannel-external-ip", "nodes have no external address, and the mesh connects them across NAT; remove it"},
 		{hasK3s && p.NetworkToken != "" && c.UsesMesh(), "--flannel-ipv6-masq", "pods have only IPv4 addresses; remove it"},
 	}
 }
+
+// scriptVariables returns the keys of the given variables that only K3s's installation script reads, each after a space.
+func (c *Config) scriptVariables() (keys string) {
+	for _, block := range []string{"k3s", "k3s-agent"} {
+		for _, name := range unionKeys(c.root.Get(block).Get("env")) {
+			if strings.HasPrefix(name, "INSTALL_K3S_") {
+				keys += " " + block + ".env." + name
+			}
+		}
+	}
+	return keys
+}
+
+// K3s reads these flags only for its embedded etcd (pkg/cluster/managed.go).
+var etcdFlags = flags.WithPrefix("etcd-")
+
+const sqliteAdvice = "a site that never had more than one master uses SQLite, which `muster snapshot` backs up; " + flags.EtcdHint
+
+// WarningsWithEtcd returns those of c's warnings, given as text, that hold at a site that runs etcd. A site keeps etcd
+// when it shrinks to one master, which its file does not show.
+func (c *Config) WarningsWithEtcd(warnings []string) []string {
+	var r tree.Report
+	c.warnOfLimits(&r, []limit{{true, etcdFlags, sqliteAdvice}}, nil)
+	return slices.DeleteFunc(slices.Clone(warnings), func(text string) bool {
+		return slices.ContainsFunc(r.Warnings(), func(w Warning) bool { return w.String() == text })
+	})
+}
+
+// Muster's flags put the virtual IP in the API server's certificate, let a master outlast an election in etcd, and end a
+// revoked user's access to the kubelet.
+const replaceArgsReason = "Muster adds only flags that the site needs, and your own args override its tuning; remove this key"
 
 const k3sVersionHint = "build the version that you want into the OS image (see docs/guides/k3s.md)"
 
@@ -142,7 +172,8 @@ func (c *Config) methodLimits(m Method) []limit {
 			install.encrypted_partitions install.trust_config_drive install.grub_options.extra_cmdline
 			install.grub_options.password upgrade.tries upgrade.reboot upgrade.system.source upgrade.system.uri
 			upgrade.recovery-system.source upgrade.recovery-system.uri`,
-			"the machine keeps its own OS, users and disks; set this up there, or install Muster's OS (see docs/guides/install.md)",
+			"this machine keeps its own OS, logins and disks; the file can stay as it is, but use that OS's own tools for " +
+				"what you need here (see docs/guides/existing-linux.md)",
 		},
 		{
 			m == ByDiskImage || m == ByFlash, selection,

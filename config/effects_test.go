@@ -16,7 +16,7 @@ var unlimitedKeys = strings.Fields(`
 	hostname config_url ca_certs.trusted p2p.network_token k3s.enabled k3s.from_site k3s.pod_security
 	applications.values_omitted upgrade.health_deadline upgrade.window upgrade.drain_timeout upgrade.soak
 	upgrade.max_unavailable upgrade.limit_rate upgrade.on_failure upgrade.ring_wait upgrade.allow-insecure-registries
-	p2p.vpn.env`) // decodeEnv reports each variable of p2p.vpn.env
+	p2p.vpn.env`) // decodeEnv reports each variable of p2p.vpn.env, and `muster config apply` reports upgrade.ring_wait
 
 const testSite = "p2p.network_token: b3RwOg\n"
 
@@ -106,6 +106,7 @@ func TestLimits_SpareOrdinaryFiles(t *testing.T) {
 		testSite + "p2p.join_only: true\np2p.replace_after: 5m\nk3s.args: [--etcd-s3]",
 		testSite + "k3s.args: [--etcd-s3=false]\ninstall: {auto: true, device: auto, reboot: true, poweroff: false}",
 		testSite + "k3s.args: [--default-local-storage-path=/data/volumes]\ninstall.bind_mounts: [/data]",
+		testSite + "k3s.replace_args: false\nk3s.replace_env: false",
 		"k3s.enabled: true\np2p.loglevel: debug\np2p.lan: eth1\nkubevip.eip: 192.0.2.1",
 		"config_url: https://example.com/site.yaml\np2p.role: worker\nk3s-agent.args: [--debug]",
 	} {
@@ -142,4 +143,31 @@ func TestAdvice_KeepsEtcdOfClusterInit(t *testing.T) {
 		require.True(t, c.P2P.Auto.HA.Enable)
 		require.LessOrEqual(t, c.P2P.MinimumNodes, c.P2P.Masters(), "the site waits for no further machine")
 	}
+}
+
+func TestParse_SaysThatReplaceArgsDropsNothing(t *testing.T) {
+	warnings := warningsByKey(t, testSite+"k3s.replace_args: true\nk3s-agent.replace_args: true")
+	require.Contains(t, warnings["k3s.replace_args"], "has no effect")
+	require.Contains(t, warnings["k3s-agent.replace_args"], "has no effect")
+}
+
+func TestParse_NamesInputThatThisMachineIgnores(t *testing.T) {
+	for text, key := range map[string]string{
+		"k3s.env.INSTALL_K3S_BIN_DIR: /opt":                         "k3s.env.INSTALL_K3S_BIN_DIR",
+		"p2p.role: worker\nk3s.env.HTTP_PROXY: http://proxy":        "k3s.env",
+		"p2p.role: master\nk3s-agent.env.HTTP_PROXY: http://proxy":  "k3s-agent.env",
+		"install.wipe: /dev/sda\ndata_disk.path: /var/lib/longhorn": "install.wipe",
+	} {
+		require.Contains(t, warningsByKey(t, testSite+text), key)
+	}
+}
+
+// The file of `muster config init` has both kinds of users, and suits the package too.
+func TestWarningsFor_NamesLoginsButNotSiteUsers(t *testing.T) {
+	text := "#cloud-config\n" + testSite + "users: [{name: ops}]\n" + sampleInput("p2p.users")
+	c, _, err := Parse("c.yaml", []byte(text), nil)
+	require.NoError(t, err)
+	warnings := c.WarningsFor(ByPackage)
+	require.Len(t, warnings, 1)
+	require.Equal(t, "users", warnings[0].Key)
 }

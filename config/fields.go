@@ -360,9 +360,8 @@ var musterFields = []Field{
 		checkItem: checkArg, impact: restartsServers, target: func(c *Config) any { return &c.K3s.Args }, Secret: true,
 	},
 	{
-		Key: "k3s.replace_args", Default: "false",
-		Description: "Replace Muster's default flags with `k3s.args`, except those that the cluster requires.",
-		impact:      restartsServers, target: func(c *Config) any { return &c.K3s.ReplaceArgs },
+		Key: "k3s.replace_args", Default: "false", Description: "A Kairos key.", IgnoredReason: replaceArgsReason,
+		target: func(c *Config) any { return &c.K3s.ReplaceArgs },
 	},
 	{
 		Key: "k3s.env", Secret: true,
@@ -426,8 +425,8 @@ var musterFields = []Field{
 		checkItem:   checkArg, impact: restartsWorkers, target: func(c *Config) any { return &c.K3sAgent.Args }, Secret: true,
 	},
 	{
-		Key: "k3s-agent.replace_args", Default: "false", Description: "Like `k3s.replace_args`, for workers.",
-		impact: restartsWorkers, target: func(c *Config) any { return &c.K3sAgent.ReplaceArgs },
+		Key: "k3s-agent.replace_args", Default: "false", Description: "A Kairos key.", IgnoredReason: replaceArgsReason,
+		target: func(c *Config) any { return &c.K3sAgent.ReplaceArgs },
 	},
 	{
 		Key: "k3s-agent.env", Secret: true,

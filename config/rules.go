@@ -203,7 +203,7 @@ func (r rules) applyK3s() {
 // pull images.
 func (r rules) checkProxies() {
 	c := r.config
-	if (c.P2P.NetworkToken == "" && !r.siteWide) || c.P2P.Role != "" { // the machine's role is known
+	if c.P2P.NetworkToken == "" && !r.siteWide {
 		return
 	}
 	proxied := func(env Env) bool {
@@ -216,10 +216,11 @@ func (r rules) checkProxies() {
 	}
 	const masters, workers = "k3s.env", "k3s-agent.env"
 	switch onMasters, onWorkers := proxied(c.K3s.Env), proxied(c.K3sAgent.Env); {
-	case onMasters && !onWorkers:
+	case onMasters == onWorkers:
+	case onMasters && c.P2P.Role != "master":
 		r.Warnf(c.Origin(masters), masters, "sets a proxy only on masters, but workers also pull images; set "+
 			"it in %s too", workers)
-	case onWorkers && !onMasters && !c.K3s.FromSite:
+	case onWorkers && c.P2P.Role != "worker" && !c.K3s.FromSite:
 		r.Warnf(c.Origin(workers), workers, "sets a proxy only on workers, but masters also pull images; set "+
 			"it in %s too", masters)
 	}

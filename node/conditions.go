@@ -33,7 +33,7 @@ func (v *statusView) conditions() condition.Reports {
 	}
 	reported := v.loop.Conditions()
 	all = append(all, reported...)
-	for _, warning := range v.warnings {
+	for _, warning := range v.configWarnings() {
 		all = append(all, condition.ConfigWarning.New("warning", warning))
 	}
 	all = append(all, v.notifier.Failure())
@@ -53,6 +53,16 @@ func (v *statusView) conditions() condition.Reports {
 		return append(all, phase.Condition).RootCauses(v.nodeName)
 	}
 	return reports
+}
+
+// configWarnings returns the configuration's warnings, except those that the site's policy disproves.
+func (v *statusView) configWarnings() []string {
+	if m := v.state.member.Load(); m != nil {
+		if s, err := m.watch.Snapshot(); err == nil && s.State.Policy.UsesEtcd() {
+			return v.config.WarningsWithEtcd(v.warnings)
+		}
+	}
+	return v.warnings
 }
 
 // nodeName implements [condition.Names].

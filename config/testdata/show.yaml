@@ -29,7 +29,6 @@ k3s:
   args: # /weak/95_userdata/user.yml:3:13
     - --disable=traefik
     - --v=2
-  replace_args: false # default
   env: # /more/cmdline:1:68
     A: "1" # /weak/10_a.yaml:7:12
     B: "2" # /weak/95_userdata/user.yml:3:50
@@ -39,7 +38,6 @@ k3s:
   pod_security: privileged # default
 k3s-agent:
   enabled: false # default
-  replace_args: false # default
 kubevip:
   enable: false # default
 upgrade:

@@ -251,7 +251,7 @@ func (c *Commands) nextRevision(
 	maps.Copy(next.Slots, now.Slots)
 	switch req.Action {
 	case api.ConfigurationApply:
-		if given, plan, err = parseConfigurationRequest(req); err != nil {
+		if given, plan, err = parseConfigurationRequest(s, req); err != nil {
 			return next, given, plan, err
 		}
 		if line := config.TokenIn([]byte(req.Text)); line != "" && !c.Tokens.Knows(line) {
@@ -443,14 +443,24 @@ func (c *Commands) commitConfiguration(
 
 // parseConfigurationRequest returns a request's document and a plan with its warnings. It drops per-node keys, because
 // a token must not enter the ledger.
-func parseConfigurationRequest(req api.ConfigurationRequest) (given trial.Document, plan api.ConfigurationPlan, err error) {
+func parseConfigurationRequest(
+	s *site.Snapshot, req api.ConfigurationRequest,
+) (given trial.Document, plan api.ConfigurationPlan, err error) {
 	given = trial.Document{Text: []byte(req.Text)}
-	_, warnings, err := config.ParseSite("the configuration", given.Text)
+	cfg, warnings, err := config.ParseSite("the configuration", given.Text)
 	if err != nil {
 		return given, plan, asUsageError(err)
 	}
 	for _, warning := range warnings {
 		plan.Warnings = append(plan.Warnings, warning.String())
+	}
+	if s.State.Policy.UsesEtcd() {
+		plan.Warnings = cfg.WarningsWithEtcd(plan.Warnings)
+	}
+	isInFleet := req.Fleet != nil || hasFleetRecord(s)
+	if !isInFleet && !cfg.Origin("upgrade.ring_wait").IsDefault() {
+		plan.Warnings = append(plan.Warnings, "upgrade.ring_wait has no effect: only `muster fleet apply` uses it; "+
+			"to wait between the nodes of this site, set upgrade.soak")
 	}
 	given.Text, plan.IgnoredKeys, err = given.Effective()
 	return given, plan, asUsageError(err)

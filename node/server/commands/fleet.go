@@ -33,3 +33,9 @@ func withFleet(ctx context.Context, s *site.Snapshot, txn decisions.Txn, next ro
 	}
 	return withRecord(txn, roles.KeyFleet, record)
 }
+
+// hasFleetRecord reports whether `muster fleet apply` has ever been run for the site.
+func hasFleetRecord(s *site.Snapshot) bool {
+	_, found, err := roles.Read[roles.Fleet](s.View, roles.KeyFleet)
+	return found || err != nil
+}

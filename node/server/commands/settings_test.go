@@ -183,3 +183,21 @@ func TestChangeConfiguration_NeverUndoesToFileOfLateMachine(t *testing.T) {
 	_, err := s.change()
 	require.ErrorContains(t, err, "joined later")
 }
+
+func TestChangeConfiguration_WarnsOfWhatThisSiteIgnores(t *testing.T) {
+	s := newConfigSite(t, "a")
+	warnings := func(policy roles.Policy) string {
+		snapshot := s.snapshot(s.master)
+		snapshot.State.Policy = policy
+		const text = "#cloud-config\np2p.masters: 1\nk3s.args: [--etcd-s3]\nupgrade.ring_wait: 1h\n"
+		_, plan, err := parseConfigurationRequest(snapshot, api.ConfigurationRequest{Text: text})
+		require.NoError(t, err)
+		return strings.Join(plan.Warnings, "\n")
+	}
+	shrunk := roles.Policy{Kubernetes: true, HA: true}
+	require.Contains(t, warnings(roles.Policy{Kubernetes: true}), "--etcd-s3")
+	require.NotContains(t, warnings(shrunk), "--etcd-s3")
+	require.Contains(t, warnings(shrunk), "upgrade.ring_wait")
+	s.set(roles.KeyFleet, roles.Fleet{})
+	require.Empty(t, warnings(shrunk))
+}
