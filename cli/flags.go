@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/internal/imageref"
 )
 
 // sourceFlags are those of [cmdutil.AddSourceFlags] that only concern fetching an image.
@@ -25,7 +26,9 @@ var flagLimits = []struct{ command, flags, with, without string }{
 	{command: "login", flags: "--name", without: "FILE"},
 	{command: "os install", flags: "--bundle --cmdline --config --firmware", without: "--device"},
 	{command: "os install", flags: "--key --platform " + sourceFlags, without: "IMAGE"},
+	{command: "os reset", flags: "--lose-volumes", with: "--erase"},
 	{command: "os upgrade", flags: sourceFlags, with: "--arm"},
+	{command: "snapshot restore", flags: "--identity", with: "--cancel"},
 	{command: "ssh", flags: "--identity --login --ssh-option --tty", with: "--stdio"},
 }
 
@@ -50,4 +53,26 @@ func checkFlagLimits(c *cobra.Command, args []string) error {
 		}
 	}
 	return nil
+}
+
+// warnOfRegistryFlags names the flags for a registry if all images of c are local. That is not an error, because a script
+// may pass the flags with every image.
+func warnOfRegistryFlags(c *cobra.Command, args []string) {
+	if c.Flag("mirror") == nil || len(args) == 0 {
+		return
+	}
+	images := []string{args[0]}
+	if c.Flags().Changed("bundle") {
+		images = append(images, c.Flag("bundle").Value.String())
+	}
+	for _, image := range images {
+		if scheme, _, _ := imageref.Split(image); scheme == imageref.Registry {
+			return
+		}
+	}
+	for _, name := range []string{"insecure", "limit-rate", "mirror"} {
+		if c.Flags().Changed(name) {
+			cmdutil.Warnf(c, "--%s has no effect, because the image is not in a registry; you can remove it", name)
+		}
+	}
 }

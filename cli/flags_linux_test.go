@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"strings"
 	"testing"
 
@@ -16,7 +17,7 @@ func TestFlagLimits_RefuseEachIgnoredFlag(t *testing.T) {
 	values := map[string]string{"bool": "true", "duration": "1s"}
 	for _, l := range flagLimits {
 		for flag := range strings.FieldsSeq(l.flags) {
-			args := strings.Fields(l.command + anyCommand[flag])
+			args := strings.Fields(cmp.Or(l.command, anyCommand[flag]))
 			c, _, err := NewRootCommand().Find(args)
 			require.NoError(t, err)
 			for name := range strings.FieldsSeq(flag + " " + l.with) {
@@ -37,5 +38,19 @@ func TestFlagLimits_RefuseEachIgnoredFlag(t *testing.T) {
 			require.Equal(t, api.ExitUsage, r.Code, args)
 			require.Contains(t, r.Stderr, flag+" has no effect", args)
 		}
+	}
+}
+
+func TestRegistryFlags_WarnOnlyIfAllImagesAreLocal(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	for line, want := range map[string]int{
+		"image inspect dir:/absent":                               3,
+		"deploy iso ocifile:/absent --bundle ocifile:/absent":     3,
+		"deploy iso ocifile:/absent --bundle registry.example/os": 0,
+		"deploy iso registry.example/os":                          0,
+	} {
+		// The absent key ends the command before it opens an image.
+		args := strings.Fields(line + " --key /absent --insecure --limit-rate 1M --mirror localhost")
+		require.Equal(t, want, strings.Count(clitest.Run(t, "", args...).Stderr, "has no effect"), line)
 	}
 }

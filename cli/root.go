@@ -70,6 +70,7 @@ Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 timeout,
 	ssh.AddRemoteRepair(root)
 	addGroups(root)
 	cmdutil.FinishRoot(root).PersistentPreRunE = func(c *cobra.Command, args []string) error {
+		warnOfRegistryFlags(c, args)
 		return cmp.Or(cmdutil.CheckTargetFlags(c, args), checkFlagLimits(c, args))
 	}
 	return root

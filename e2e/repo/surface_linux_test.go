@@ -1,6 +1,7 @@
 package repo
 
 import (
+	"crypto/sha256"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -78,6 +79,17 @@ func TestSurface_MatchesGoldenFile(t *testing.T) {
 		t.Errorf("%s is out of date. If the change is intended, run make docs.\nAdded:\n%sRemoved:\n%s",
 			surfacePath, linesOnlyIn(text.String(), have), linesOnlyIn(have, text.String()))
 	}
+}
+
+// "make docs" accepts a new flag without asking when it has no effect. It does not update this digest.
+func TestSurface_HasOnlyClassifiedFlags(t *testing.T) {
+	const classified = "838feb6224c1"
+	root := cli.NewRootCommand()
+	names := flagNames(append(descendants(root), root))
+	slices.Sort(names)
+	digest := sha256.Sum256([]byte(strings.Join(names, "\n")))
+	require.Equal(t, classified, fmt.Sprintf("%x", digest[:6]), "The flags have changed; the diff of %s shows how. If a "+
+		"command can ignore a new one, add it to flagLimits in cli/flags.go. Then update the digest.", surfacePath)
 }
 
 // linesOnlyIn returns the lines of text that other lacks.
