@@ -14,6 +14,9 @@ import (
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
+// This keeps the tests off the main thread. That thread never ends, and /proc/self shows its namespace to all other tests.
+func init() { runtime.LockOSThread() }
+
 func TestAPIConnections_AbortsOnlyThoseToOneAPIServer(t *testing.T) {
 	systemtest.Needs(t, "root")
 	runtime.LockOSThread() // never unlocked, so the thread ends with the test
