@@ -39,12 +39,12 @@ func (s Spec) startConfig(version string) (startConfig, error) {
 		Role                                Role
 		Args                                []string
 		Env                                 map[string]string
-		ReplaceArgs, Registry               bool // ReplaceArgs is unused; removing it would change the hash
+		Registry                            bool
 		Datastore, FlannelInterface, NodeIP string
 		Trusted, Files                      string `json:",omitempty"`
 		PodSecurity                         bool   `json:",omitempty"`
 	}{
-		s.Role, flags.StartupArgs(s.Args), s.Env, false, s.EmbeddedRegistry,
+		s.Role, flags.StartupArgs(s.Args), s.Env, s.EmbeddedRegistry,
 		s.DatastoreEndpoint, s.FlannelInterface, s.NodeIP.String(), s.CABundleHash, s.FilesDigest, s.PodSecurity,
 	})
 	if err != nil {
