@@ -95,6 +95,9 @@ func TestNextAction_MatchesGoldenTranscripts(t *testing.T) {
 		{"a working worker succeeds a lost master", all(running, func(c *dataState) {
 			c.marker.Server, c.state.RoleGenerations = false, map[roles.NodeID]roles.RoleGeneration{self: {N: 1}}
 		})},
+		{"a working worker restores the lost master's snapshot", all(running, restore(self, roles.RestoreStarted), func(c *dataState) {
+			c.marker.Server, c.state.RoleGenerations = false, map[roles.NodeID]roles.RoleGeneration{self: {N: 1}}
+		})},
 		{"the node was removed", all(running, func(c *dataState) { c.removed = true; c.state.Members[1].Removed = true })},
 		{"the node was revoked", all(running, func(c *dataState) { c.revoked = true })},
 

@@ -206,9 +206,6 @@ func (c *Controller) run(ctx context.Context, s *site.Snapshot, attempted *bool)
 	if !s.State.Replacement.Stops(s.Self) {
 		c.stopped = false
 	}
-	if canStart, _ := roles.CanStart(s.State, s.Self); canStart {
-		c.drain = admin.DrainState{}
-	}
 	for {
 		state, spec, err := c.observe(ctx, s)
 		if err = errors.Join(err, ctx.Err()); err != nil {
@@ -225,6 +222,7 @@ func (c *Controller) run(ctx context.Context, s *site.Snapshot, attempted *bool)
 		case actionNone:
 			return next.waiting.List(), nil
 		case actionStart, actionReinitialize:
+			c.drain = admin.DrainState{}
 			spec.DiscardEtcd = next.kind == actionReinitialize
 			needsRestart, err = c.start(ctx, s, spec, next.marker, attempted)
 			current := c.Distro.State()
