@@ -63,7 +63,8 @@ func TestAuthorizer_EnforcesLevelOfEveryRoute(t *testing.T) {
 		"anna": `GET /v1/token, POST /v1/token, POST /v1/token/rotations/{name}, POST /v1/revoke, POST /v1/site/merge, POST /v1/shutdown,
 			POST /v1/restore, GET /v1/snapshots/key, GET /v1/recovery-key/{node}, DELETE /v1/snapshots/{name}, POST /v1/users, DELETE /v1/users/{id}, GET /v1/audit,
 			PUT /v1/fleet, GET /v1/configuration/text, POST /v1/configuration, POST /v1/approvals, POST /v1/ledger/confirmation,
-			GET /v1/ssh/host-keys, POST /v1/images, GET /v1/steps/output`,
+			GET /v1/ssh/host-keys, POST /v1/images, GET /v1/steps/output,
+			POST /v1/snapshots/export, POST /v1/snapshots/import`,
 		"nobody": `GET /v1/kubeconfig, POST /v1/ledger/recover, POST /v1/ledger/follow, POST /v1/site/abandon`,
 	}
 	rank := []string{"stranger", "odd", "viola", "olaf", "anna", "nobody"}
