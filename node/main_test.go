@@ -60,12 +60,18 @@ const waitFor = time.Minute
 // testConfig loads a cloud-config that consists of text, and requires that it has no warnings.
 func testConfig(t *testing.T, text string) *config.Config {
 	t.Helper()
+	c, warnings := loadTestConfig(t, text)
+	require.Empty(t, warnings)
+	return c
+}
+
+func loadTestConfig(t *testing.T, text string) (*config.Config, []config.Warning) {
+	t.Helper()
 	file := filepath.Join(t.TempDir(), "config.yaml")
 	require.NoError(t, os.WriteFile(file, []byte("#cloud-config\n"+text), 0o600))
 	c, warnings, err := config.Load(t.Context(), config.Sources{Files: []string{file}})
 	require.NoError(t, err)
-	require.Empty(t, warnings)
-	return c
+	return c, warnings
 }
 
 func testToken(t *testing.T) string {

@@ -50,8 +50,14 @@ func TestSupportBundle_ContainsExpectedFilesAndNoSecrets(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "journalctl"), script, 0o755))
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 
-	a := newTestAgent(t, "box", strings.Replace(loopbackConfig(shared, "", 1), "k3s: {enabled: false}\n", "", 1)+
+	base := loopbackConfig(shared, "", 1)
+	planted, warnings := loadTestConfig(t, strings.Replace(base, "k3s: {enabled: false}\n", "", 1)+
 		fmt.Sprintf(plantedSecrets, filepath.Join(dir, "file"))+"k3s: {enabled: false, env: {PASSWORD: S3cret}}\n")
+	require.Len(t, warnings, 1, "K3s is off, so its keys have no effect")
+	require.NotContains(t, fmt.Sprint(warnings), "S3cret")
+	a := newTestAgent(t, "box", base)
+	planted.P2P.DisableDHT = true // tests must not use the Internet
+	a.opts.Config = planted
 	a.opts.Log = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	a.start()
 	a.waitUntil("running, and its webhook failed", func() bool {
