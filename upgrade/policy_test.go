@@ -75,11 +75,12 @@ func TestCheckUpgrade_ExplainsRefusal(t *testing.T) {
 		says   string // empty if the upgrade is allowed
 		forced bool   // --force allows it
 	}{
-		"allowed":                                  {known: good},
-		"health check pending":                     {known: onTrial, says: "has not passed its health check"},
-		"it was rolled back":                       {known: rolledBack, says: "muster node reboot"},
-		"quarantined":                              {known: quarantined, says: "no shell", forced: true},
-		"quarantined on another model":             {known: elsewhere},
+		"allowed":                      {known: good},
+		"health check pending":         {known: onTrial, says: "has not passed its health check"},
+		"it was rolled back":           {known: rolledBack, says: "muster node reboot"},
+		"quarantined":                  {known: quarantined, says: "no shell", forced: true},
+		"quarantined on another model": {known: elsewhere},
+
 		"quarantine of the previous image pending": {known: fallbackState(grub.ReasonTries), says: "v1 was rolled back automatically", forced: true},
 		"recovery upgrade allowed":                 {known: fallbackState(grub.ReasonTries), o: Options{Recovery: true}},
 		"upgrade from recovery":                    {known: recovery},
