@@ -10,27 +10,27 @@ import (
 )
 
 func TestHost_LimitsStreamsPerPeerAndProtocol(t *testing.T) {
-	n := testToken(t).Network("a")
-	node, flooding, other := newTestHost(t, n), newTestHost(t, n), newTestHost(t, n)
-	node.Handle("/test/1", AccessAdmitted, func(s network.Stream) {
-		defer func() { _ = s.Reset() }()
-		if _, err := s.Write([]byte{1}); err == nil {
-			_, _ = s.Read(make([]byte, 2)) // a message that is never completed
-			_, _ = s.Read(make([]byte, 2))
-		}
-	})
-	isServed := func(h *testHost) bool {
-		s, err := h.Open(testContext(t), node.ID(), "/test/1")
-		if err != nil {
-			return false
-		}
-		require.NoError(t, s.SetDeadline(time.Now().Add(testTimeout)))
-		_, _ = s.Write([]byte{1})
-		_, err = s.Read(make([]byte, 1))
-		return err == nil
-	}
 	for _, transport := range []string{"tcp", "quic-v1"} {
 		t.Run(transport, func(t *testing.T) {
+			n := testToken(t).Network("a")
+			node, flooding, other := newTestHost(t, n), newTestHost(t, n), newTestHost(t, n)
+			node.Handle("/test/1", AccessAdmitted, func(s network.Stream) {
+				defer func() { _ = s.Reset() }()
+				if _, err := s.Write([]byte{1}); err == nil {
+					_, _ = s.Read(make([]byte, 2)) // a message that is never completed
+					_, _ = s.Read(make([]byte, 2))
+				}
+			})
+			isServed := func(h *testHost) bool {
+				s, err := h.Open(testContext(t), node.ID(), "/test/1")
+				if err != nil {
+					return false
+				}
+				require.NoError(t, s.SetDeadline(time.Now().Add(testTimeout)))
+				_, _ = s.Write([]byte{1})
+				_, err = s.Read(make([]byte, 1))
+				return err == nil
+			}
 			require.NoError(t, flooding.Connect(testContext(t), node.infoFor(transport)))
 			served := 0
 			for range 2 * streamsPerProtocol {
