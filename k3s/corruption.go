@@ -67,7 +67,9 @@ var errDatastoreLost = errors.New("the datastore is missing, empty or truncated"
 func (d *Driver) checkDataLoss(ctx context.Context, spec Spec) error {
 	isLost := !hasDatastore(d.opts.Root) || lacksEtcdLog(d.opts.Root)
 	d.isRejoining = d.isRejoining && isLost
-	if !spec.HadDatastore || spec.DatastoreEndpoint != "" || d.isRejoining {
+	// The site learns of a new member's data only once the node has been Ready for a while.
+	hadDatastore := spec.HadDatastore || (hasJoined(d.opts.Root, spec.Role) && !spec.DiscardEtcd)
+	if !hadDatastore || spec.DatastoreEndpoint != "" || d.isRejoining {
 		return nil
 	}
 	needsCheck := spec.HasTiebreaker || !hasJoined(d.opts.Root, Server)

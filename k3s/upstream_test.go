@@ -275,6 +275,16 @@ func TestDriver_NeverStartsServerThatLostItsDatastore(t *testing.T) {
 	}
 }
 
+func TestDriver_NeverStartsNewMemberThatLostItsEtcdLog(t *testing.T) {
+	m, spec := newMachine(t), joiningServer()
+	require.False(t, spec.HadDatastore)
+	m.write(upstream.EtcdWAL+"/0.tmp", "preallocated")
+	d := m.driver()
+	require.ErrorIs(t, d.Apply(t.Context(), spec), ErrCorrupt, "etcd would found a second cluster")
+	require.Error(t, d.State().Datastore.Corruption, "the site lets it rejoin")
+	require.NoFileExists(t, m.path(configFile))
+}
+
 func TestDriver_NeverStartsTruncatedEtcdLogWithTiebreaker(t *testing.T) {
 	const segment = upstream.EtcdWAL + "/0000000000000000-0000000000000000.wal"
 	const database = upstream.EtcdDir + "/member/snap/db"
