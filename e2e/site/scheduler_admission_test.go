@@ -71,6 +71,29 @@ func TestScheduler_AdmitsSitesByCost(t *testing.T) {
 	}
 }
 
+func TestScheduler_IgnoresLullsOfBusyHost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var now cpuTime
+		c := &cpuScheduler{cores: 2, cpuTime: func() (cpuTime, error) { // idle for 3 s in every 30
+			now.total++
+			if now.total%30 < 27 {
+				now.busy++
+			}
+			return now, nil
+		}}
+		go c.run(t.Context())
+		c.acquire(&siteRequest{test: "TestFirst", cost: busyBudgetPerCore * c.cores})
+		second := &siteRequest{test: "TestSecond", cost: 1, admitted: make(chan struct{})}
+		c.mu.Lock()
+		c.queue = append(c.queue, second)
+		c.mu.Unlock()
+		time.Sleep(time.Hour)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		require.Equal(t, []*siteRequest{second}, c.queue)
+	})
+}
+
 func TestScheduler_StartsLongestScenarioFirst(t *testing.T) {
 	order, _ := simulateSites(t, 0, nil, []siteRequest{{duration: time.Minute}, {duration: time.Hour}, {duration: time.Second}})
 	require.Equal(t, []time.Duration{time.Hour, time.Minute, time.Second}, order)

@@ -34,8 +34,10 @@ const (
 	// maxCPUUse is the share of the host's CPU time above which the host is busy. The rest is headroom for the running
 	// sites: a starved node misses its lease renewals and Raft timeouts.
 	maxCPUUse = 0.8
-	// loadWindow is the time over which the use of CPU is averaged.
-	loadWindow = 4 * time.Second
+	// The use of CPU must be below maxCPUUse on average over both windows. The short one shows the latest sites. The long
+	// one hides the lulls of an overloaded host, each of which would otherwise admit one more site.
+	shortLoadWindow = 4 * time.Second
+	longLoadWindow  = 40 * time.Second
 	// serverRampUp delays the next site with K3s, per K3s server and divided by the number of cores. A site elects its
 	// masters before it starts K3s, so its load does not show at once.
 	serverRampUp = 8 * time.Second
@@ -131,7 +133,6 @@ func (c *cpuScheduler) hasRunningSite(test string) bool {
 
 // run admits sites until ctx is cancelled.
 func (c *cpuScheduler) run(ctx context.Context) {
-	const samplesPerWindow = int(loadWindow/admissionInterval) + 1
 	var samples []cpuTime
 	ticker := time.NewTicker(admissionInterval)
 	defer ticker.Stop()
@@ -142,10 +143,19 @@ func (c *cpuScheduler) run(ctx context.Context) {
 			return
 		}
 		now, err := c.cpuTime()
-		samples = append(samples[max(0, len(samples)+1-samplesPerWindow):], now)
-		busy, total := now.busy-samples[0].busy, now.total-samples[0].total
-		c.admitNext(err != nil || float64(busy) > maxCPUUse*float64(total))
+		samples = within(longLoadWindow, append(samples, now))
+		c.admitNext(err != nil || showBusyHost(samples) || showBusyHost(within(shortLoadWindow, samples)))
 	}
+}
+
+// within returns the latest samples that span window.
+func within(window time.Duration, samples []cpuTime) []cpuTime {
+	return samples[max(0, len(samples)-1-int(window/admissionInterval)):]
+}
+
+func showBusyHost(samples []cpuTime) bool {
+	first, last := samples[0], samples[len(samples)-1]
+	return float64(last.busy-first.busy) > maxCPUUse*float64(last.total-first.total)
 }
 
 // admitNext starts the first site in the queue, if there is room for it.
