@@ -37,7 +37,6 @@ type DrainState struct {
 	// IsRollback means that budgets do not protect the pods of Jobs.
 	IsRollback bool
 	// MustSucceed means that an error holds up the caller even after the drain's timeout, unless the API server is down.
-	// Only then does [Cluster.Drain] ask for /readyz, and wrap [kubeapi.ErrNotReady].
 	MustSucceed bool
 	// SucceededAt is the last step without an error, and ReadyAt the last one at which the API server was not down.
 	SucceededAt, ReadyAt time.Time
@@ -60,6 +59,7 @@ type DrainState struct {
 // It evicts only pods that are recreated, so not DaemonSet, static or unmanaged pods. The node's own credentials suffice.
 //
 // The replicas behind a Service leave one at a time, each while another serves. Such a step takes a few seconds.
+// The error wraps [kubeapi.ErrNotReady] if the API server is down.
 func (c *Cluster) Drain(
 	ctx context.Context, role k3s.Role, node string, state *DrainState,
 ) (leaving []string, err error) {
@@ -95,11 +95,8 @@ func (c *Cluster) Drain(
 		}
 		return errors.Join(err, client.evictAll(ctx, others), c.evictReplicas(ctx, role, client, replicas, state))
 	})
-	if err != nil && state.MustSucceed {
-		err = c.diagnose(ctx, role, err)
-	}
 	if err != nil {
-		return leaving, fmt.Errorf("drain Node %s: %w", node, err)
+		return leaving, fmt.Errorf("drain Node %s: %w", node, c.diagnose(ctx, role, err))
 	}
 	return leaving, nil
 }

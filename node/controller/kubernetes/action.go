@@ -155,9 +155,8 @@ func (s dataState) wipeIfSuperseded() action {
 	// A restored cluster may expect the volumes on an adopted data disk.
 	isSameCluster := s.state.Epoch != nil && s.state.Epoch.N == s.marker.Epoch
 	returns := (isSameCluster || isRestored) && !s.removed
-	// A server has drained before it was stopped, or has been removed from etcd and must not run any longer. No API server
-	// runs during a restore.
-	hasNode := isSameCluster && !s.removed && !s.state.Restore.InProgress()
+	// A server has drained before it was stopped, or has been removed from etcd and must not run any longer.
+	hasNode := isSameCluster && !s.removed
 	drains := hasNode && !s.marker.Server && s.isWorking()
 	return action{kind: actionWipe, reason: reason, marker: after, rejoins: returns, drains: drains}
 }

@@ -43,10 +43,10 @@ type NodeDrainer struct {
 
 // Drain cordons the node, evicts its pods and returns what it waits for. The drain is over when the pods are gone, have
 // no other node to go to, or have had their time. The caller decides about those that remain in state.Protected. In a
-// site of one node it does nothing, because no wait could open a budget.
+// site of one node it does nothing, because no wait could open a budget. It ends early if the API server stays down.
 //
-// With state.MustSucceed, a drain that keeps failing returns [condition.DrainFailed] from then on. It is over only if the
-// API server is down, because the reboot may be what repairs Kubernetes.
+// With state.MustSucceed, it never ends early, and a drain that keeps failing returns [condition.DrainFailed] after its
+// timeout. It is then over only if the API server is down, because the reboot may be what repairs Kubernetes.
 func (d *NodeDrainer) Drain(ctx context.Context, s *site.Snapshot, state *admin.DrainState) condition.Condition {
 	if !s.State.Policy.Kubernetes || len(s.State.ActiveMembers()) == 1 {
 		return condition.Condition{}
@@ -79,7 +79,10 @@ func (d *NodeDrainer) Drain(ctx context.Context, s *site.Snapshot, state *admin.
 	isNewOutage := isDown && time.Since(state.ReadyAt) < budgetCheckTimeout
 	mayBeTransient := state.MustSucceed && (isNewFailure || isNewOutage)
 	isRetrying := isEvicting || elapsed < budgetCheckTimeout || mayBeTransient
+	isLastingOutage := isDown && !isNewOutage && elapsed >= budgetCheckTimeout
 	switch {
+	case isLastingOutage && !state.MustSucceed:
+		return condition.Condition{}
 	case err != nil && isRetrying:
 		return condition.TypeRestartPending.Pending("The node's pods could not be evicted: {error}.",
 			"error", sanitize.Line(err.Error()))

@@ -88,7 +88,8 @@ func TestNodeDrainer_GivesReleasedPodTimeToTerminate(t *testing.T) {
 func TestNodeDrainer_EndsWithoutKubernetesAPI(t *testing.T) {
 	pods := fakePods{err: errors.New("connection refused")}
 	require.Equal(t, budgetCheckTimeout, drainDuration(t, pods, 0, false), "one failed check proves nothing")
-	require.Equal(t, 2*time.Minute, drainDuration(t, pods, 0, true))
+	require.Equal(t, 2*time.Minute, drainDuration(t, pods, 0, true), "other pods may be terminating")
+	require.Equal(t, budgetCheckTimeout, drainDuration(t, fakePods{err: kubeapi.ErrNotReady}, 0, true))
 }
 
 // failingPods is a node whose pods never leave. Its drain fails with the error for the time since the start.
