@@ -206,12 +206,19 @@ func unpackFile(dir, name string, content io.Reader) error {
 	})
 }
 
-// ServerToken returns the server token stored in a snapshot, or "" if there is none. K3s needs it to decrypt the
-// cluster's keys in the datastore.
+// ErrNoToken means that a snapshot can be restored only in the cluster that took it.
+var ErrNoToken = errors.New("it lacks K3s's token")
+
+// ServerToken returns the server token stored in a snapshot, or an error that wraps [ErrNoToken]. K3s needs it to decrypt
+// the cluster's keys in the datastore.
 func (s Store) ServerToken(snap Snapshot) (string, error) {
 	text, err := durable.ReadFileLimit(filepath.Join(s.dir(snap.Name), tokenFile), maxMetadataSize)
-	if errors.Is(err, os.ErrNotExist) {
-		return "", nil
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return "", err
 	}
-	return upstream.ServerPassword(string(text)), err
+	token := upstream.ServerPassword(string(text))
+	if token == "" {
+		return "", fmt.Errorf("snapshot %s cannot be restored in another cluster: %w", snap.Name, ErrNoToken)
+	}
+	return token, nil
 }

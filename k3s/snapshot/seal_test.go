@@ -74,6 +74,8 @@ func TestSeal_RoundTripsThroughAnotherMachine(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, "secret", token)
 	}
+	_, err = worker.ServerToken(kept)
+	require.ErrorIs(t, err, ErrNoToken, "the sealed copy hides it")
 	all, err := worker.List()
 	require.NoError(t, err)
 	require.Len(t, all, 2)

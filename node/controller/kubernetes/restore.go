@@ -137,8 +137,8 @@ func (r *Restore) nextEpoch(s *site.Snapshot) (txn decisions.Txn, err error) {
 		txn = txn.Delete(part.Key)
 	}
 	token, err := r.Snapshots.ServerToken(snapshot.Snapshot{Name: s.State.Restore.Snapshot})
-	if err != nil || token == "" {
-		return txn, errors.Join(err, fmt.Errorf("snapshot %s lacks K3s's token", s.State.Restore.Snapshot))
+	if err != nil {
+		return txn, err
 	}
 	masters, err := site.PeersOf(s.State.Masters())
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -100,12 +101,12 @@ func isOtherCluster(s *site.Snapshot, snap snapshot.Snapshot) bool {
 
 // withOtherCluster makes a restore adopt the cluster of a stored snapshot.
 func withOtherCluster(r roles.Restore, snap snapshot.Snapshot) (roles.Restore, error) {
-	token, err := snapshotStore.ServerToken(snap)
+	_, err := snapshotStore.ServerToken(snap)
+	if errors.Is(err, snapshot.ErrNoToken) {
+		err = fmt.Errorf("%w: %w", api.ErrRefused, err)
+	}
 	if err != nil {
 		return r, err
-	}
-	if token == "" {
-		return r, fmt.Errorf("%w: snapshot %s is from another cluster, and lacks its token", api.ErrRefused, snap.Name)
 	}
 	seed := make([]byte, ed25519.SeedSize)
 	_, _ = rand.Read(seed) // never fails
