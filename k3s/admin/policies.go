@@ -47,7 +47,7 @@ var policyPaths = []string{
 var policiesTemplate string
 
 // renderPolicies returns the objects for policyPaths, given the masters' taints.
-func renderPolicies(taints []corev1.Taint) ([]string, error) {
+func renderPolicies(taints []corev1.Taint, vpnPort int) ([]string, error) {
 	parsed, err := template.New("policies").Parse(policiesTemplate)
 	if err != nil {
 		return nil, err
@@ -55,21 +55,21 @@ func renderPolicies(taints []corev1.Taint) ([]string, error) {
 	var text strings.Builder
 	err = parsed.Execute(&text, map[string]any{
 		"ControllerUser": upstream.ControllerUser, "ControlPlaneLabel": upstream.ControlPlaneLabel,
-		"HelmJobPattern": upstream.HelmJobPattern, "Taints": taints,
+		"HelmJobPattern": upstream.HelmJobPattern, "Taints": taints, "VPNPort": vpnPort,
 	})
 	return strings.Split(text.String(), "\n---\n"), err
 }
 
 // ApplyPolicies installs or repairs the admission policies, which take effect within two seconds, and deletes the pods
-// of K3s's Helm jobs that escaped them. masters are the names of the masters' Nodes. It returns a condition for each
-// policy that this version of Kubernetes rejects.
-func (c *Cluster) ApplyPolicies(ctx context.Context, masters []string) (rejected condition.List, err error) {
+// of K3s's Helm jobs that escaped them. masters are the names of the masters' Nodes, and vpnPort is WireGuard's
+// port. It returns a condition for each policy that this version of Kubernetes rejects.
+func (c *Cluster) ApplyPolicies(ctx context.Context, masters []string, vpnPort int) (rejected condition.List, err error) {
 	err = c.withClient(k3s.Server, func(client apiClient) error {
 		taints, err := client.lastingTaints(ctx, masters)
 		if err != nil {
 			return err
 		}
-		objects, err := renderPolicies(taints)
+		objects, err := renderPolicies(taints, vpnPort)
 		if err != nil {
 			return err
 		}

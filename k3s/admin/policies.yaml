@@ -110,7 +110,7 @@ spec:
     expression: >-
       object.spec.ports.filter(p, !(p in variables.oldPorts)).map(p, p.port).filter(port,
         (port < 1024 && !(port in [80, 443])) || (port >= 2379 && port <= 2383) ||
-        port in [4847, 4848, 4852, 5353, 51820] ||
+        port in [4847, 4848, 4852, 5353, 51820, {{.VPNPort}}] ||
         port in [5001, 6443, 6444, 8472, 10010] || (port >= 10248 && port <= 10259))
   validations:
   - expression: size(variables.reserved) == 0

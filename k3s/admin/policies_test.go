@@ -61,7 +61,7 @@ func (s *policyServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func applyPoliciesTo(t *testing.T, s *policyServer) (condition.List, error) {
 	s.applied = map[string]string{}
-	return newTestCluster(t, k3s.Server, s).ApplyPolicies(t.Context(), []string{"m1", "not-registered"})
+	return newTestCluster(t, k3s.Server, s).ApplyPolicies(t.Context(), []string{"m1", "not-registered"}, 51999)
 }
 
 func TestApplyPolicies_ReplacesHelmPodsThatEscapedThem(t *testing.T) {
@@ -82,6 +82,7 @@ func TestApplyPolicies_ReplacesHelmPodsThatEscapedThem(t *testing.T) {
 		require.Equal(t, admissionPath+resource+"/"+o.Metadata.Name, at)
 	}
 	require.Contains(t, s.applied[policyPaths[2]], `["dedicated"]`, "a master that is down must repel the pods")
+	require.Contains(t, s.applied[policiesPath+"/"+portPolicy], "51999")
 }
 
 // Kubernetes serves mutating policies by default only since 1.36.

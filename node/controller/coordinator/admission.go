@@ -30,11 +30,13 @@ type AdmissionPolicies struct {
 
 	K3s     K3s
 	Cluster interface {
-		ApplyPolicies(ctx context.Context, masters []string) (rejected condition.List, err error)
+		ApplyPolicies(ctx context.Context, masters []string, vpnPort int) (rejected condition.List, err error)
 		RemovePolicies(ctx context.Context) error
 	}
 	// OffFile is the path of [PoliciesOffFile].
 	OffFile string
+	// VPNPort is this node's p2p.vpn.port. The ports that other nodes report are not reserved, because a worker could lie.
+	VPNPort int
 
 	checks   recheck
 	wasOff   bool
@@ -70,7 +72,7 @@ func (a *AdmissionPolicies) Reconcile(ctx context.Context, s *site.Snapshot) (co
 		masters = append(masters, s.State.Names[id])
 	}
 	var err error
-	if a.rejected, err = a.Cluster.ApplyPolicies(ctx, masters); err != nil {
+	if a.rejected, err = a.Cluster.ApplyPolicies(ctx, masters, a.VPNPort); err != nil {
 		a.checks = recheck{}
 		a.failures++
 	}

@@ -22,7 +22,7 @@ type policyCluster struct {
 	err         error
 }
 
-func (c *policyCluster) ApplyPolicies(context.Context, []string) (condition.List, error) {
+func (c *policyCluster) ApplyPolicies(context.Context, []string, int) (condition.List, error) {
 	c.hasPolicies = c.err == nil
 	return c.rejected, c.err
 }
