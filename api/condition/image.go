@@ -110,7 +110,7 @@ var (
 	ReleasePolicyMissing = define(Definition{
 		Code: "ReleasePolicyMissing", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The image is not signed for the channel {channel}.",
-		Remedy:  Advise("Run %s.", Anywhere.Run("cosign sign -a channel={channel} -a seq=1")),
+		Remedy:  Advise("If you are its publisher, run %s.", Anywhere.Run("cosign sign -a channel={channel} -a seq=1")),
 	})
 	ReleasePolicyOutdated = define(Definition{
 		Code: "ReleasePolicyOutdated", Type: TypeUpdateUnavailable, Severity: Warning,
@@ -118,7 +118,8 @@ var (
 	})
 	ReleasePolicyExpired = define(Definition{
 		Code: "ReleasePolicyExpired", Type: TypeUpdateUnavailable, Severity: Warning,
-		Message: "The release policy expired on {date}.",
+		Message: "The release policy expired on {date}, and the followed tag has no later release.",
+		Remedy:  Advise("If the publisher has moved to another tag, change upgrade.follow."),
 	})
 	ReleaseHeld = define(Definition{
 		Code: "ReleaseHeld", Type: TypeRolloutPaused, Severity: Pending,

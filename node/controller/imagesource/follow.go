@@ -58,7 +58,7 @@ func (f *TagFollower) Reconcile(ctx context.Context, s *site.Snapshot) (controll
 		f.tag, f.leaderSince, f.nextPoll = tag, s.LeaderSince, time.Time{}
 	}
 	if time.Now().Before(f.nextPoll) {
-		return controller.Result{Conditions: f.failure.List()}, nil
+		return f.report(s.RolloutState.Followed), nil
 	}
 	found, err := f.Registry.ResolveTag(ctx, f.tag)
 	if err != nil {
@@ -93,7 +93,16 @@ func (f *TagFollower) Reconcile(ctx context.Context, s *site.Snapshot) (controll
 	} else if startAt := observed.State.StartAt; startAt.After(view.Now) && startAt.Before(f.nextPoll) {
 		f.nextPoll = startAt // poll again then, because the publisher may still hold the image
 	}
-	return controller.Result{Conditions: f.failure.List()}, err
+	return f.report(observed.State), err
+}
+
+// report says why the site gets no updates from its tag. Otherwise nobody would notice a channel that has ended, or a
+// registry that withholds releases. A hold needs no action, and the rollout reports it.
+func (f *TagFollower) report(tag rollout.TagState) controller.Result {
+	if !f.failure.IsZero() || tag.Reason.Code == condition.ReleaseHeld {
+		return controller.Result{Conditions: f.failure.List()}
+	}
+	return controller.Result{Conditions: tag.Reason.List()}
 }
 
 func (f *TagFollower) schedulePoll(interval time.Duration) {

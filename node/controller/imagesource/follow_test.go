@@ -111,6 +111,28 @@ func TestTagFollower_StartsRolloutOfTaggedImage(t *testing.T) {
 	})
 }
 
+func TestTagFollower_WarnsWhenChannelEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newFixture(t)
+		until := time.Now().Add(6 * time.Hour).Format(time.RFC3339)
+		at := &fakeRegistry{PublishedTag: rollout.PublishedTag{
+			Image:  rollout.Image{Digest: "sha256:8"},
+			Claims: []map[string]string{{"channel": "stable", "seq": "1", "until": until}},
+		}}
+		f := newTagFollower(b, at)
+		require.Empty(t, b.advance(f, 5*time.Hour))
+		require.Equal(t, []string{"sha256:8"}, at.started)
+		require.Equal(t, []condition.Code{condition.ReleasePolicyExpired}, b.advance(f, 3*time.Hour).Codes())
+
+		at.Claims = []map[string]string{{"channel": "stable", "seq": "2", "hold": "it is for later"}}
+		require.Empty(t, b.advance(f, 2*time.Hour))
+
+		at.Image.Digest, at.Claims = "sha256:9", []map[string]string{{"channel": "stable", "seq": "3"}}
+		require.Empty(t, b.advance(f, 2*time.Hour))
+		require.Equal(t, []string{"sha256:8", "sha256:9"}, at.started)
+	})
+}
+
 func TestTagFollower_DownloadsCorruptImageOnlyTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newFixture(t)
