@@ -131,6 +131,9 @@ func WriteStatus(w io.Writer, s Status) error {
 		}
 		rows = append(rows, []string{"image", image})
 	}
+	if !s.ImageDate.IsZero() {
+		rows = append(rows, []string{"image age", describeImageAge(s.ImageDate, time.Now())})
+	}
 	if s.DiskEncryption != "" {
 		rows = append(rows, []string{"disk", s.DiskEncryption.Describe()})
 	}

@@ -1,6 +1,8 @@
 package api
 
 import (
+	"time"
+
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
@@ -36,6 +38,8 @@ type Status struct {
 	Image        string  `json:"image"`
 	ImageVersion string  `json:"image_version"`
 	Verdict      Verdict `json:"health_check"`
+	// ImageDate is the day, in UTC, of the booted image's newest Debian package. It is zero if the image does not say.
+	ImageDate time.Time `json:"image_date,omitzero"`
 
 	// Health is that of the whole site.
 	Health Health `json:"health"`

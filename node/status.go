@@ -37,6 +37,7 @@ type statusView struct {
 	self         peer.ID
 	hostname     string // the machine's own; the site may have assigned another
 	siteName     string
+	imageDate    time.Time
 	config       *config.Config
 	configReader *trial.Planner // knows the changes to config that needed no restart
 	warnings     []string       // from loading the configuration
@@ -62,6 +63,7 @@ func (v *statusView) status() api.Status {
 	var own site.Facts
 	v.bootAssessor.ReportFacts(&own)
 	s.Slot, s.Image, s.ImageVersion, s.Verdict = own.Slot, own.Image, own.ImageVersion, own.Verdict
+	s.ImageDate = v.imageDate
 	if v.host.Load() == nil {
 		return s
 	}

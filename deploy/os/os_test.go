@@ -402,6 +402,7 @@ func TestOSBuild_InstallsDownloadedK3sWithItsImages(t *testing.T) {
 	require.Equal(t, "release", readFile(t, root+"/usr/bin/k3s"))
 	require.Equal(t, "images", readFile(t, root+"/usr/lib/muster/k3s-images"+archive))
 	require.Contains(t, readFile(t, root+"/usr/lib/os-release"), `"Muster v1"`)
+	require.Contains(t, readFile(t, root+"/usr/lib/os-release"), "\nMUSTER_PACKAGES_DATE=2023-11-14\n")
 	require.NoFileExists(t, root+"/etc/motd")
 }
 
