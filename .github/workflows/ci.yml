@@ -215,17 +215,18 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     environment: release
+    concurrency: release-channel # one job at a time reads and moves a channel's tag
     permissions:
       contents: read
       id-token: write # keyless signatures
-      packages: write # the images' signatures
+      packages: write # the images' signatures, and the channel's tag
       attestations: write # provenance
     steps:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: deploy/release/pin --check
-      # Go builds cosign, and verifies its source against the checksum database.
+      # Go builds cosign and crane, and verifies their source against the checksum database.
       - uses: actions/setup-go@v7
         with:
           go-version: ${{ env.GO_VERSION }}
@@ -251,6 +252,9 @@ jobs:
         with:
           name: release-signature
           path: build/release/SHA256SUMS.sigstore.json
+      # Last, because sites begin to upgrade.
+      - name: Sign the OS image for its channel, and move the tag
+        run: COSIGN_KEY=keyless REGISTRY="ghcr.io/$GITHUB_REPOSITORY_OWNER" deploy/release/channel "$GITHUB_REF_NAME"
 
   publish:
     needs: [build, sign]

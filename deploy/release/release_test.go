@@ -63,7 +63,7 @@ func newCheckout(t *testing.T, files map[string]string) checkout {
 			"repeat() { printf %0$1d 0 | tr 0 $2; }\n"+script+"\n")
 	}
 	require.NoError(t, os.MkdirAll(filepath.Join(c.root, "deploy/release"), 0o755))
-	for _, script := range []string{"pin", "sign"} {
+	for _, script := range []string{"channel", "pin", "refresh", "sign", "signing.sh"} {
 		testcache.DependOn(t, script)
 		source, err := filepath.Abs(script)
 		require.NoError(t, err)
@@ -261,6 +261,7 @@ func TestWorkflow_SignsOnlyInProtectedJob(t *testing.T) {
 	require.Equal(t, "release", sign.Environment)
 	require.Nil(t, sign.Container)
 	require.Equal(t, "deploy/release/pin --check", sign.Steps[1].Run, "directly after the checkout")
+	require.Contains(t, sign.Steps[len(sign.Steps)-1].Run, "deploy/release/channel", "sites upgrade only once all else is signed")
 	for _, step := range sign.Steps {
 		require.NotRegexp(t, "download-artifact|cache", step.Uses)
 		require.NotContains(t, step.Run, "${{", "the build's outputs must not become a part of a script")

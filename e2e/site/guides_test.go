@@ -69,7 +69,7 @@ func startGuideSite(t *testing.T) *guideSite {
 	laptop.NoK3s, laptop.JoinOnly = true, true
 	certificate, caFile := newSelfSignedCertificate(t, "registry.example", "index.docker.io")
 	crane := findTool(t, cranePackage)
-	cosign := findTool(t, "github.com/sigstore/cosign/v3/cmd/cosign@v3.0.4")
+	cosign := findTool(t, cosignPackage)
 	g := &guideSite{t: t, keyDir: t.TempDir()}
 	generate := exec.CommandContext(t.Context(), cosign, "generate-key-pair")
 	generate.Dir, generate.Env = g.keyDir, append(os.Environ(), "COSIGN_PASSWORD=")
@@ -96,8 +96,9 @@ func startGuideSite(t *testing.T) *guideSite {
 }
 
 const (
-	cranePackage = "github.com/google/go-containerregistry/cmd/crane@v0.21.6"
-	sopsPackage  = "github.com/getsops/sops/v3/cmd/sops@v3.13.1"
+	cosignPackage = "github.com/sigstore/cosign/v3/cmd/cosign@v3.0.4"
+	cranePackage  = "github.com/google/go-containerregistry/cmd/crane@v0.21.6"
+	sopsPackage   = "github.com/getsops/sops/v3/cmd/sops@v3.13.1"
 )
 
 // toolBuilds lets parallel tests share one build of a tool, which takes minutes.
