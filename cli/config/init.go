@@ -18,6 +18,8 @@ import (
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/k3s/release"
+	"github.com/muster-edge/muster/k3s/skew"
 	"github.com/muster-edge/muster/p2p/token"
 )
 
@@ -42,6 +44,7 @@ var joinNotes = map[string]string{
 // starterValues fill in starterConfig.
 type starterValues struct {
 	Name, Token, Join       string
+	Channel                 string // the tag that deploy/release/channel signs for the default K3s release
 	Masters                 int
 	VIP                     net.IP
 	Admin, AdminKey, SSHKey string
@@ -122,6 +125,7 @@ func (v starterValues) render() (string, error) {
 		return "", err
 	}
 	v.Token = t.Encode()
+	v.Channel = fmt.Sprintf("k8s-1.%d", skew.Parse(release.DefaultVersion).Minor)
 	v.Admin = cmdutil.LocalUserName()
 	v.AdminKey = key.ID().String()
 	var text bytes.Buffer

@@ -57,6 +57,14 @@ k3s:
 # Format an empty second disk once, and mount it. This excludes disk encryption.
 # data_disk: {path: /var/lib/longhorn}
 
+# Install each of Muster's releases for this minor version of Kubernetes. Once the site runs, uncomment
+# these lines, and replace JSON with the output of `cosign trusted-root create --with-default-services`.
+# upgrade: {follow: "ghcr.io/muster-edge/os:{{.Channel}}"}
+# cosign-key: |
+#   certificate-identity-regexp: ^https://github\.com/muster-edge/muster/\.github/workflows/ci\.yml@refs/tags/v[^/]+$
+#   certificate-oidc-issuer: https://token.actions.githubusercontent.com
+#   trusted-root: 'JSON'
+
 # An SSH login with sudo. It is the way in if the admin's key above is lost.
 {{- if .SSHKey}}
 users:
