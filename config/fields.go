@@ -272,7 +272,7 @@ var musterFields = []Field{
 	{
 		Key: "p2p.relays",
 		Description: "The `relay1-` lines of `muster relay add`. Masters stay connected to each, so that users can " +
-			"[reach the site](../guides/remote-access.md#reach-a-site-through-relays) without an open port. A change " +
+			"[reach the site](../guides/relays.md) without an open port. A change " +
 			"after which a master reaches none of its previous relays is rolled back, unless the new value is `[]`.",
 		KairosNote: "Muster only.", checkItem: checkRelay,
 		impact: restartsAgent, target: func(c *Config) any { return &c.P2P.Relays },
@@ -391,7 +391,7 @@ var musterFields = []Field{
 	},
 	{
 		Key: "k3s.pod_security", Default: "privileged", Choices: []string{"privileged", "baseline"},
-		Description: "`baseline` enforces that [Pod Security Standard](../guides/applications.md#pod-security) outside " +
+		Description: "`baseline` enforces that [Pod Security Standard](../guides/pod-security.md) outside " +
 			"`kube-system`, refuses new `externalIPs` in Services, and gives containers on all nodes the default seccomp " +
 			"profile. `muster config init` and fleet directories with relays set it.",
 		KairosNote: "Muster only.", impact: restartsK3s, target: func(c *Config) any { return &c.K3s.PodSecurity },

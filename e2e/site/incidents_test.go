@@ -25,9 +25,9 @@ func TestLongIncident_QuorumLoss(t *testing.T) {
 	require.NoError(t, s.Kill(t.Context(), "n2", "n3"))
 	s.guide("backup", "Recover from quorum loss", "kiosk-2", rows[survivor].Hostname).finish()
 	s.waitState(fleet.StateConflict)
-	first := s.guide("backup", "A site in a fleet", "kiosk-1", rows["n2"].Hostname)
+	first := s.guide("fleet", "Accept a recovery", "kiosk-1", rows["n2"].Hostname)
 	first.through(spareFile)
-	second := s.guide("backup", "A site in a fleet", "kiosk-1", rows["n3"].Hostname)
+	second := s.guide("fleet", "Accept a recovery", "kiosk-1", rows["n3"].Hostname)
 	second.steps = second.steps[1:] // the recovery is accepted
 	second.through(spareFile)
 	s.install("n2", spareFile)
@@ -47,7 +47,7 @@ func TestLongIncident_LostSingleMaster(t *testing.T) {
 	s.muster(api.ExitRefused, "", "--site", incidentSite, "login", "--yes")
 
 	s.setPassword(newPassword)
-	guide := s.guide("backup", "One site", "kiosk-1", lost.Hostname)
+	guide := s.guide("backup", "On your laptop", "kiosk-1", lost.Hostname)
 	guide.through(spareFile)
 	s.install(lost.Name, spareFile)
 	s.waitHealthy()
@@ -62,7 +62,7 @@ func TestLongIncident_LostSingleMasterInFleet(t *testing.T) {
 	s.openShop("p2p.masters: 1\n")
 	lost, successor := s.restoreLostMaster()
 
-	guide := s.guide("backup", "A site in a fleet", "kiosk-1", lost.Hostname)
+	guide := s.guide("fleet", "Accept a recovery", "kiosk-1", lost.Hostname)
 	guide.through(spareFile)
 	s.install(lost.Name, spareFile)
 	s.waitReady(readyTimeout, s.machines...)

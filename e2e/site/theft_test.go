@@ -127,7 +127,7 @@ func TestLongIncident_LostRelayAndThiefWithQuorum(t *testing.T) {
 	require.NoError(t, err)
 	s.killRelay()
 	s.waitState(fleet.StateUnknown)
-	guide := s.guide("remote-access", "Replace a relay's server",
+	guide := s.guide("relays", "Replace a relay's server",
 		"export r1", "export r443", "ssh root@r1.example muster relay install", "cat >/tmp/relay.json")
 	guide.through("export")
 	s.installRelay(binaries.muster, s.run(s.laptop, "cat", "/tmp/relay.json"), t.TempDir(), "443")

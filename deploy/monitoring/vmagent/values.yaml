@@ -1,4 +1,4 @@
-# See docs/guides/monitoring.md.
+# See docs/guides/fleet.md.
 image: victoriametrics/vmagent:v1.112.0
 
 # The receiver's remote write URL. Changing it discards the queue.
