@@ -41,18 +41,15 @@ nav:
       - comparison.md
       - glossary.md
       - CHANGELOG.md
-  - Tutorials:
+  # A page in this section mentions fleets only in its last paragraph. e2e/repo/readers_test.go checks that.
+  - One site:
       - tutorials/quick-start.md
-      - tutorials/fleet.md
-  - Guides:
       - Install:
           - guides/install.md
           - guides/existing-linux.md
           - guides/virtual-machines.md
           - guides/raspberry-pi.md
           - guides/test-hardware.md
-          - guides/os-image.md
-          - guides/migrate-from-kairos.md
       - Configure:
           - guides/configuration.md
           - guides/k3s.md
@@ -73,17 +70,25 @@ nav:
           - guides/monitoring.md
       - Run applications:
           - guides/helm-and-flux.md
-          - guides/applications.md
+          - guides/pod-security.md
           - guides/storage.md
           - guides/data-disk.md
       - Back up and repair:
           - guides/backup.md
-          - examples/shop-backups.md
           - guides/troubleshooting.md
           - guides/debug-node.md
           - guides/remote-repair.md
-      - Fleets:
-          - guides/fleet.md
+  - Appliances:
+      - guides/os-image.md
+      - guides/applications.md
+      - guides/publish-a-release.md
+      - guides/migrate-from-kairos.md
+  - Fleets:
+      - tutorials/fleet.md
+      - guides/fleet.md
+      - guides/relays.md
+      - examples/shop-application.md
+      - examples/shop-backups.md
   - Reference:
       - reference/cli.md
       - Configuration reference: reference/configuration.md
