@@ -65,7 +65,11 @@ func writeCommand(doc *strings.Builder, c *cobra.Command, common *pflag.FlagSet)
 	if c.HasParent() && c.Parent().HasParent() {
 		heading = "###"
 	}
-	fmt.Fprintf(doc, "\n%s %s\n\n%s.\n", heading, c.CommandPath(), c.Short)
+	fmt.Fprintf(doc, "\n%s %s\n", heading, c.CommandPath())
+	// As in --help, the long description replaces the short one, unless that has a qualifier such as "(on a master)".
+	if c.Long == "" || strings.HasSuffix(c.Short, ")") {
+		fmt.Fprintf(doc, "\n%s.\n", c.Short)
+	}
 
 	var help []string
 	if c.Long != "" {

@@ -284,19 +284,16 @@ In JSON, *remedy* is the text, and *commands* lists the commands in it. Each has
 
 Each type's section lists only the reasons that have a remedy. Words in braces stand for the condition's arguments.
 [Troubleshooting](../guides/troubleshooting.md) has the longer procedures.
-
-| Type | Can be an error | Meaning |
-|---|---|---|
 `
 
-// canBeError returns "yes" or "no". The definitions suffice, because an inline condition is never an error.
-func canBeError(conditionType Type) string {
+// canBeError reports whether the type has an error. The definitions suffice, because an inline condition is never one.
+func canBeError(conditionType Type) bool {
 	for _, d := range Definitions() {
 		if d.Type == conditionType && d.Severity == Error {
-			return "yes"
+			return true
 		}
 	}
-	return "no"
+	return false
 }
 
 // remediesOf returns a list item for each of the type's codes that has a remedy.
@@ -319,11 +316,11 @@ func TestDocument_MatchesDefinitions(t *testing.T) {
 	var doc strings.Builder
 	doc.WriteString(documentHeader)
 	for _, name := range Types() {
-		anchor := strings.ToLower(string(name))
-		fmt.Fprintf(&doc, "| [%s](#%s) | %s | %s |\n", name, anchor, canBeError(name), typeMeanings[name])
-	}
-	for _, name := range Types() {
-		fmt.Fprintf(&doc, "\n### %s\n\n%s\n", name, typeMeanings[name])
+		meaning := typeMeanings[name]
+		if !canBeError(name) {
+			meaning += " Never an error."
+		}
+		fmt.Fprintf(&doc, "\n### %s\n\n%s\n", name, meaning)
 		if remedies := remediesOf(name); remedies != "" {
 			doc.WriteString("\n" + remedies)
 		}
