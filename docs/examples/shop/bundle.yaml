@@ -1,4 +1,4 @@
-# A shop for one, two or three machines. See docs/guides/storage.md and docs/examples/shop-backups.md.
+# A shop for one, two or three machines. See docs/examples/shop-application.md and docs/examples/shop-backups.md.
 version: v1
 system: ocifile:muster-os-amd64.tar # from Muster's release; machines that run it already do not reboot
 platforms: [linux/amd64]
