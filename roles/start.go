@@ -11,8 +11,8 @@ func CanStart(s State, id NodeID) (bool, condition.Condition) {
 	role := s.Roles[id]
 	_, addressed := s.Addresses[id]
 	switch {
-	case !known:
-		return false, condition.NotMember.New()
+	case !known: // a removed member stays known
+		return false, condition.DecisionPending.New("decisions", "enrolment")
 	case m.Removed:
 		return false, condition.NodeRemoved.New()
 	case !s.Policy.Kubernetes:

@@ -193,7 +193,7 @@ func TestCanStart_ReportsMissingDecision(t *testing.T) {
 		id      roles.NodeID
 		want    condition.Condition
 	}{
-		"non-member": {nil, "x", condition.NotMember.New()},
+		"non-member": {nil, "x", condition.DecisionPending.New("decisions", "enrolment")},
 		"removed":    {func(s *roles.State) { s.Members[3].Removed = true }, "w", condition.NodeRemoved.New()},
 		"no address": {func(s *roles.State) { delete(s.Addresses, "w") }, "w", condition.DecisionPending.New("decisions", "address")},
 		"no name":    {func(s *roles.State) { delete(s.Names, "w") }, "w", condition.DecisionPending.New("decisions", "name")},
