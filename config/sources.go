@@ -125,6 +125,18 @@ func LoadStages(src Sources) (*stagespec.Stages, error) {
 	return stages, nil
 }
 
+// CheckDir returns an error if a file in dir is invalid or cannot be read, so that [LoadStages] may skip its stages.
+func CheckDir(dir string) error {
+	l := loader{src: Sources{Dirs: []string{dir}}}
+	if _, err := l.mergeLocal(); err != nil {
+		return err
+	}
+	if err := l.Err(); err != nil || !l.skipped {
+		return err
+	}
+	return &InvalidError{Problems: l.Warnings()}
+}
+
 const keyTrustConfigDrive = "install.trust_config_drive"
 
 // TrustsConfigDrive reports whether a machine with these sources takes a whole cloud-config from a config drive: it has

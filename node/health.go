@@ -58,7 +58,7 @@ func (m *siteMember) probes() map[api.CheckName]checks.Probe {
 	a := m.agent
 	status := nodeStatus{a.view}
 	custom := checks.Custom{Status: status}
-	if a.opts.Config.Stages().HasStage(stageCheck) {
+	if a.stages.hasCheck() {
 		custom.Stage = a.healthCheck
 	}
 	return map[api.CheckName]checks.Probe{

@@ -33,7 +33,7 @@ const (
 	stageAfter  = "provider-kairos.bootstrap.after."
 	// stageRestart runs before this machine restarts under a lease. It is specific to Muster.
 	stageRestart = "muster.restart"
-	// stageCheck is the user's custom health check. It is specific to Muster.
+	// stageCheck is the custom health check of the image and of the site. It is specific to Muster.
 	stageCheck = "muster.check"
 )
 
@@ -44,19 +44,39 @@ const stageTimeout = 10 * time.Minute
 // them.
 const restartStageTimeout = 5 * time.Minute
 
-// stageRunner runs the agent's stages of the cloud-config.
+// stageRunner runs the agent's stages, those of the OS image and those of the cloud-config.
 type stageRunner struct {
 	controller.Env
 
 	config *config.Config
-	dir    string // the run directory, which a reboot clears
-	loop   *controller.Loop
+	// stages are those of the image, followed by those of config.
+	stages stagespec.Stages
+	// imageErr is why a part of the image has no effect. It fails the health check, which may be that very part.
+	imageErr error
+
+	dir  string // the run directory, which a reboot clears
+	loop *controller.Loop
 	// managed is false on a package installation, where no boot stage would remove what a step creates.
 	managed    bool
 	outputFile string // see [steps.Runner.OutputFile]
 
 	// mu lets one stage run at a time, because yip has global state.
 	mu sync.Mutex
+}
+
+// load reads the stages from the same sources as the boot stages. See [Options.StageSources].
+func (s *stageRunner) load(src config.Sources) {
+	s.stages = s.config.Stages()
+	if len(src.Dirs) == 0 {
+		return
+	}
+	all, err := config.LoadStages(src)
+	if err == nil {
+		s.stages = *all
+	}
+	if err = errors.Join(config.CheckDir(src.Dirs[0]), err); err != nil {
+		s.imageErr = fmt.Errorf("load the image's stages: %w", err)
+	}
 }
 
 // runOnce runs a stage once per boot. As in Kairos, a failure is reported and does not stop the node.
@@ -69,7 +89,7 @@ func (s *stageRunner) runOnce(ctx context.Context, name string) {
 	defer s.mu.Unlock()
 	limited, cancel := context.WithTimeout(ctx, stageTimeout)
 	defer cancel()
-	err := steps.Runner{Log: s.Log, Managed: s.managed, OutputFile: s.outputFile}.RunStage(limited, name, s.config.Stages())
+	err := steps.Runner{Log: s.Log, Managed: s.managed, OutputFile: s.outputFile}.RunStage(limited, name, s.stages)
 	if ctx.Err() != nil {
 		return // interrupted; the stage runs again at the next start
 	}
@@ -109,8 +129,14 @@ func (s *stageRunner) beforeRestart(ctx context.Context) error {
 	return s.runWithTimeout(ctx, stageRestart, restartStageTimeout, s.Log)
 }
 
-// Check runs the user's custom health check. It runs twice a minute, so its steps are not logged.
+// hasCheck reports whether [stageRunner.Check] can fail.
+func (s *stageRunner) hasCheck() bool { return s.imageErr != nil || s.stages.HasStage(stageCheck) }
+
+// Check runs the custom health check. It runs twice a minute, so its steps are not logged.
 func (s *stageRunner) Check(ctx context.Context) error {
+	if s.imageErr != nil {
+		return errors.New(sanitize.Line(s.imageErr.Error()))
+	}
 	return s.runWithTimeout(ctx, stageCheck, checks.CustomTimeout, slog.New(slog.DiscardHandler))
 }
 
@@ -120,7 +146,7 @@ func (s *stageRunner) runWithTimeout(ctx context.Context, name string, timeout t
 	defer s.mu.Unlock()
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	err := steps.Runner{Log: log, Managed: s.managed, OutputFile: s.outputFile}.RunStage(limited, name, s.config.Stages())
+	err := steps.Runner{Log: log, Managed: s.managed, OutputFile: s.outputFile}.RunStage(limited, name, s.stages)
 	switch {
 	case errors.Is(limited.Err(), context.DeadlineExceeded):
 		return fmt.Errorf("stage %s timed out after %s", name, condition.FormatDuration(timeout))
@@ -130,7 +156,8 @@ func (s *stageRunner) runWithTimeout(ctx context.Context, name string, timeout t
 	return nil
 }
 
-// markStageDone records that a stage has run in this boot, and the digest of its steps.
+// markStageDone records that a stage has run in this boot, and the digest of its steps in the configuration. Those of
+// the image cannot change during a boot.
 func markStageDone(marker, digest string) error {
 	if err := os.MkdirAll(filepath.Dir(marker), 0o700); err != nil {
 		return fmt.Errorf("record stage completion: %w", err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -88,11 +89,67 @@ func TestStageRunner_RemembersStepsAcrossAgentRestart(t *testing.T) {
 	dir, base := t.TempDir(), loopbackConfig(testToken(t), "", 1)
 	withStep := func(name string) *stageRunner {
 		text := base + "\nstages: {kairos-agent.bootstrap: [{name: " + name + "}]}\n"
-		return &stageRunner{config: testConfig(t, text), dir: dir}
+		s := &stageRunner{config: testConfig(t, text), dir: dir}
+		s.load(imageSources(t, "stages: {kairos-agent.bootstrap: [{name: image}]}", text))
+		return s
 	}
 	first, second := withStep("a"), withStep("b")
 	require.Empty(t, second.Superseded(second.config), "the stage has yet to run")
 	first.runOnce(t.Context(), stageBootstrap)
 	require.Equal(t, []string{stageBootstrap}, second.Superseded(second.config))
 	require.Empty(t, second.Superseded(first.config), "the change was undone")
+}
+
+// imageSources returns the sources of a machine whose image has one file in /system/oem.
+func imageSources(t *testing.T, image, site string) config.Sources {
+	src := config.Sources{Dirs: []string{t.TempDir(), t.TempDir()}}
+	for i, text := range []string{image, site} {
+		require.NoError(t, os.WriteFile(filepath.Join(src.Dirs[i], "50.yaml"), []byte(text), 0o600))
+	}
+	return src
+}
+
+func TestAgent_RunsStagesOfImageBeforeThoseOfSite(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	site := loopbackConfig(testToken(t), "", 1) + `
+stages:
+  kairos-agent.bootstrap: [{commands: ["echo site >> ` + dir + `/ran"]}]
+`
+	a := newTestAgent(t, "box", site)
+	a.opts.StageSources = imageSources(t, `#cloud-config
+stages:
+  kairos-agent.bootstrap: [{commands: ["echo image >> `+dir+`/ran"]}]
+  muster.check: [{name: broker, commands: ["test -e `+dir+`/broker"]}]
+`, site)
+	a.start()
+	a.waitUntil("the image's check fails", func() bool {
+		return slices.ContainsFunc(a.view.status().Faults(), func(f api.Fault) bool { return f.Code == condition.CustomCheckFailed })
+	})
+	ran, err := os.ReadFile(dir + "/ran")
+	require.NoError(t, err)
+	require.Equal(t, "image\nsite\n", string(ran))
+	require.NoError(t, os.WriteFile(dir+"/broker", nil, 0o600))
+	require.NoError(t, a.stages.Check(t.Context()))
+}
+
+func TestStageRunner_FailsCheckIfFileOfImageIsSkipped(t *testing.T) {
+	site := loopbackConfig(testToken(t), "", 1)
+	for image, isValid := range map[string]bool{
+		"#cloud-config\nstages: {boot: [{commands: [date]}]}":       true,
+		"name: as in Kairos\nstages: {boot: [{commands: [date]}]}":  true,
+		"#cloud-config\nstages: {muster.check: [{commands: [date]}": false,
+		"#cloud-config\nstages: {muster.check: [{commands: 3}]}":    false,
+		"stages: {muster.check: [{commands: [date]}":                false,
+	} {
+		s := &stageRunner{config: testConfig(t, site)}
+		s.load(imageSources(t, image, site))
+		require.Equal(t, !isValid, s.hasCheck(), image)
+		if err := s.Check(t.Context()); isValid {
+			require.NoError(t, err, image)
+		} else {
+			require.ErrorContains(t, err, "50.yaml", image)
+			t.Log(err)
+		}
+	}
 }

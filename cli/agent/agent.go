@@ -128,6 +128,7 @@ SIGTERM stops the agent and leaves K3s running.`,
 			if len(flags.Files) == 0 {
 				src := machine.StageSources(nil)
 				src.Trust = nil // the agent has installed the CAs
+				opts.StageSources = src
 				opts.Files = bootstage.Machine{
 					Sources: src, Store: store, RunDir: cmdutil.RunDir(c), RecoveryConfig: boot.RecoveryConfigPath,
 				}

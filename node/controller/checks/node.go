@@ -96,9 +96,9 @@ func (p Redundancy) Probe(_ context.Context, s *site.Snapshot) health.Result {
 // CustomTimeout limits the user's own check. A slower one fails.
 const CustomTimeout = time.Minute
 
-// Custom runs the muster.check stage of the cloud-config, once the node runs in its role.
+// Custom runs the muster.check stage of the image and of the cloud-config, once the node runs in its role.
 type Custom struct {
-	// Stage is nil if the cloud-config has none.
+	// Stage is nil if neither has one.
 	Stage interface {
 		Run(context.Context) condition.Condition
 	}
