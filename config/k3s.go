@@ -14,11 +14,11 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/template"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/internal/registrykeys"
 	"github.com/muster-edge/muster/k3s/flags"
+	"github.com/muster-edge/muster/k3s/upstream"
 )
 
 // An invalid setting makes K3s exit on every start, so that no node of the site becomes Ready. Most findings in this
@@ -205,8 +205,8 @@ func stringAt(n *tree.Node, key string) string {
 }
 
 const (
-	k3sDir       = "/etc/rancher/k3s/"    // K3s's configuration files
-	manifestsDir = stagespec.ManifestsDir // manifests that K3s deploys automatically
+	k3sDir       = "/etc/rancher/k3s/"   // K3s's configuration files
+	manifestsDir = upstream.ManifestsDir // manifests that K3s deploys automatically
 )
 
 // checkK3sFiles validates the K3s files that the configuration writes under n, the value of key.

@@ -8,6 +8,7 @@ import (
 	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/k3s/upstream"
 )
 
 // bootStageRestart returns what a change to a cloud-init key or to a boot stage must restart.
@@ -40,7 +41,7 @@ func stageRestart(before, after stagespec.Stages, stage string, atBoot Restart) 
 func RemovedManifestWarnings(before, after *Config) (warnings []string) {
 	kept := after.Stages().Manifests()
 	for _, name := range before.Stages().Manifests() {
-		if !slices.Contains(kept, name) && slices.Contains([]string{".yaml", ".yml", ".json"}, path.Ext(name)) {
+		if !slices.Contains(kept, name) && slices.Contains(upstream.ManifestExtensions, path.Ext(name)) {
 			warnings = append(warnings, sanitize.Line(name)+" is removed, but K3s does not delete its resources. "+
 				"To delete them, first apply the file with empty content, or use kubectl delete")
 		}

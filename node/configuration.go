@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/config/steps"
 	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/internal/sanitize"
@@ -51,6 +52,9 @@ func (a *Agent) syncFiles(ctx context.Context) error {
 	if a.managedFiles() == nil {
 		return nil
 	}
+	// Stage initramfs has tried this already, but the boot continues after its errors. An image must not pass its health
+	// check with the manifests of the previous one.
+	a.stages.imageErr = errors.Join(a.stages.imageErr, steps.Runner{}.CopyImageManifests())
 	rolledBack, err := a.managedFiles().Sync(ctx)
 	if rolledBack {
 		return fmt.Errorf("the new configuration was rolled back: %w", err)

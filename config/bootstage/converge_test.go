@@ -17,10 +17,11 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config/stagespec"
+	"github.com/muster-edge/muster/k3s/upstream"
 )
 
 const (
-	manifest   = stagespec.ManifestsDir + "/shop.yaml"
+	manifest   = upstream.ManifestsDir + "/shop.yaml"
 	registries = "/etc/rancher/k3s/registries.yaml"
 )
 
@@ -147,7 +148,7 @@ func TestMachine_RemovesEmptyParentsOfManifestWithoutRestart(t *testing.T) {
 }
 
 func TestMachine_RemovesTempFileAfterPowerCut(t *testing.T) {
-	const temp = stagespec.ManifestsDir + "/.shop.yaml.muster-new"
+	const temp = upstream.ManifestsDir + "/.shop.yaml.muster-new"
 	n := newNode(t, t.TempDir(), writeFile(manifest, "#old"))
 	n.write(temp, "#new")
 	n.boot()
@@ -166,7 +167,7 @@ func TestMachine_RestartsOnlyK3sForItsFiles(t *testing.T) {
 // K3s would delete the resources of a truncated manifest.
 func TestMachine_KeepsManifestIfDiskIsFull(t *testing.T) {
 	n := newNode(t, t.TempDir(), writeFile(manifest, "v: 1"))
-	n.fullDir = stagespec.ManifestsDir
+	n.fullDir = upstream.ManifestsDir
 	n.apply(writeFile(manifest, "v: 2"), true)
 	require.Equal(t, "v: 1", n.read(manifest))
 	state, err := n.machine.Store.Read()
@@ -258,7 +259,7 @@ func TestMachine_WritesK3sFileOfLateStageInEveryBoot(t *testing.T) {
 
 func TestMachine_KeepsManifestIfDiskIsFullAtBoot(t *testing.T) {
 	n := newNode(t, t.TempDir(), writeFile(manifest, "v: 1"))
-	n.fullDir = stagespec.ManifestsDir
+	n.fullDir = upstream.ManifestsDir
 	var failed error
 	for _, stage := range stagespec.PreNetworkStages {
 		_, err := n.machine.Run(t.Context(), stage)

@@ -7,20 +7,18 @@ import (
 	"strings"
 
 	"github.com/mudler/yip/pkg/schema"
+
+	"github.com/muster-edge/muster/k3s/upstream"
 )
 
 // Only K3s reads the files in its directories, so the agent can replace them without a reboot.
-
-// ManifestsDir holds the manifests that a K3s server applies. K3s rereads them every 15 seconds. It deletes resources
-// that were removed from a file, but not the resources of a deleted file. Source: pkg/deploy/controller.go.
-const ManifestsDir = "/var/lib/rancher/k3s/server/manifests"
 
 var (
 	// K3sDirs hold the files that only K3s reads.
 	K3sDirs = []string{"/etc/rancher/k3s", "/var/lib/rancher/k3s/server", "/var/lib/rancher/k3s/agent"}
 	// watchedK3sDirs are reread by a running K3s: manifests, the charts that it serves, and static pods.
 	watchedK3sDirs = []string{
-		ManifestsDir, "/var/lib/rancher/k3s/server/static", "/var/lib/rancher/k3s/agent/pod-manifests",
+		upstream.ManifestsDir, "/var/lib/rancher/k3s/server/static", "/var/lib/rancher/k3s/agent/pod-manifests",
 	}
 )
 
@@ -77,11 +75,11 @@ func (s Stages) k3sDigest(isWatched bool) string {
 	return Digest(contents)
 }
 
-// Manifests returns the sorted paths of the files that steps write to [ManifestsDir].
+// Manifests returns the sorted paths of the files that steps write to [upstream.ManifestsDir].
 func (s Stages) Manifests() (names []string) {
 	for _, step := range s.AutomaticSteps() {
 		for _, d := range step.Declarations() {
-			if !d.IsDir && IsBelowAny(d.Name, []string{ManifestsDir}) {
+			if !d.IsDir && IsBelowAny(d.Name, []string{upstream.ManifestsDir}) {
 				names = append(names, d.Name)
 			}
 		}

@@ -80,6 +80,9 @@ func (r Runner) RunStage(ctx context.Context, name string, s stagespec.Stages) e
 	if r.Managed && name != "rootfs" { // the persistent partition is not mounted yet
 		r.machine = newMachine(r.files(), s)
 		errs = append(errs, r.machine.prepareStage(name))
+		if name == "initramfs" {
+			errs = append(errs, r.CopyImageManifests())
+		}
 	}
 	if last := name + ".after"; name == "initramfs" {
 		errs = append(errs, vfs.MkdirAll(r.files(), keysDir, 0o755)) // so that sshd is configured before it starts

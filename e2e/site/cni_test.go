@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/bundle/bundletest"
-	"github.com/muster-edge/muster/config/stagespec"
+	"github.com/muster-edge/muster/k3s/upstream"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -86,7 +86,7 @@ func TestLongCNI_ComesFromConfiguration(t *testing.T) {
 	s.logClusterOnFailure()
 	s.waitFormedWithoutCNI()
 	config.Extra = map[string]any{
-		"write_files": []map[string]any{{"path": stagespec.ManifestsDir + "/cni.yaml", "content": cniManifest}},
+		"write_files": []map[string]any{{"path": upstream.ManifestsDir + "/cni.yaml", "content": cniManifest}},
 	}
 	out, err := s.applyConfig("n1", config.yaml(t))
 	require.NoError(t, err, out)

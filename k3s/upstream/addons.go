@@ -88,6 +88,24 @@ var AddonAPIGroups = []string{
 // Test: MusterKnowsEveryAddon, HelmChartConfigChangesTraefik, TestLongAddons_ServeBundleOnNewSite.
 var Addons = []string{CoreDNS, "local-path-provisioner", "metrics-server", "traefik", "traefik-crd", "gateway-api-crd"}
 
+// ManifestsDir holds the manifests that a server applies, also in subdirectories. It applies every file when it starts,
+// whichever server applied that name last, and then each file that changes, within 15 seconds. It deletes the objects
+// that a file of that name had and this one lacks, but not the objects of a deleted file. It ignores names that start
+// with a dot.
+//
+// Source: pkg/deploy/controller.go (start, listFilesIn, deploy), read for about v1.36; pkg/apply (compareSets) in
+// rancher/wrangler, undated.
+//
+// Test: ManifestsAreApplied, ChangedManifestIsUpdatedAndPruned, TestLongImage_BringsItsManifests.
+const ManifestsDir = ServerDir + "/manifests"
+
+// ManifestExtensions are those of the files in [ManifestsDir] that K3s applies.
+//
+// Source: pkg/deploy/controller.go (shouldSkipFile), read for about v1.36.
+//
+// Test: ManifestsAreApplied.
+var ManifestExtensions = []string{".yaml", ".yml", ".json"}
+
 // addonManifests are the files from which K3s creates the Deployments that no Helm chart installs.
 var addonManifests = map[string]string{
 	CoreDNS:                  "coredns.yaml",
@@ -104,7 +122,7 @@ var addonManifests = map[string]string{
 func IsAddonEnabled(root, name string) bool {
 	file, hasManifest := addonManifests[name]
 	exists := func(file string) bool {
-		_, err := os.Stat(filepath.Join(root, DataDir, "server/manifests", file))
+		_, err := os.Stat(filepath.Join(root, ManifestsDir, file))
 		return err == nil
 	}
 	isSkipped := exists(file+".skip") || exists(filepath.Base(file)+".skip")
