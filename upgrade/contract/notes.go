@@ -37,20 +37,23 @@ func Notes(root string, layout boot.Layout) (notes []Note) {
 		notes = append(notes, Note{"/" + f.configPath, "blocks other nodes; open ports 4847 (TCP and UDP) and 51820 " +
 			"(UDP) and allow all traffic on muster0, or disable " + f.unit})
 	}
-	return slices.Concat(hiddenFileNotes(r, layout.DiskPaths()), notes, policyModuleNotes(r))
+	return slices.Concat(hiddenFileNotes(r, layout.DiskPaths()), manifestNotes(r), notes, policyModuleNotes(r))
 }
 
 // hiddenFileNotes names the image's files below mounts. A persistent path starts as a copy of the first image that has
 // files there, so later images cannot change it. A volume never shows them.
 func hiddenFileNotes(r *rootDir, mounts []string) (notes []Note) {
 	for _, dir := range mounts {
-		files := filesBelow(r, dir, mounts)
+		files := slices.DeleteFunc(filesBelow(r, dir, mounts), r.isCopiedManifest)
 		if more := len(files) - maxListed; more > 0 {
 			files = append(files[:maxListed], fmt.Sprintf("and %d more", more))
 		}
+		for i := range files {
+			files[i] = sanitize.Truncate(files[i])
+		}
 		if len(files) > 0 {
 			notes = append(notes, Note{dir, "is persistent, so it hides the image's " + strings.Join(files, ", ") +
-				"; move programs to /usr/bin, and other files to a path such as /usr/lib"})
+				"; move programs to /usr/bin, or write the files at each boot with a stage in /system/oem"})
 		}
 	}
 	return notes
@@ -68,7 +71,7 @@ func filesBelow(r *rootDir, dir string, mounts []string) (files []string) {
 		case st.Mode&unix.S_IFMT == unix.S_IFDIR:
 			files = append(files, filesBelow(r, name, mounts)...)
 		case st.Size > 0:
-			files = append(files, sanitize.Truncate(name))
+			files = append(files, name)
 		}
 	}
 	return files
