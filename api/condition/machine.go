@@ -30,6 +30,12 @@ var (
 		Remedy: Advise("Use an image with its driver or with a newer kernel (docs/guides/os-image.md). If the controller is " +
 			"not needed, disable it in the firmware settings."),
 	})
+	UnitFailed = define(Definition{
+		Code: "UnitFailed", Type: TypeServiceFailed, Severity: Warning,
+		Message: "The systemd unit {unit} has failed.",
+		Remedy: Advise("Run %s to see why. If it does not need to run again, clear this warning with %s.",
+			showUnitLog, InShell.Run("systemctl reset-failed")),
+	})
 	TimeServerRejected = define(Definition{
 		Code: "TimeServerRejected", Type: TypeClockSkew, Severity: Error,
 		Message: "The time server {address} is ignored, because it would move the clock by {offset}.",

@@ -70,6 +70,7 @@ var (
 		"A node is short of disk space, memory or a kernel resource.")
 	TypeHardwareFault = defineType("HardwareFault",
 		"A disk, a file system or the power supply is failing or inadequate, or a controller has no driver.")
+	TypeServiceFailed       = defineType("ServiceFailed", "A systemd unit on a node has failed.")
 	TypeCertificateExpiring = defineType("CertificateExpiring", "A certificate that an application serves expires soon.")
 	TypeClockSkew           = defineType("ClockSkew",
 		"A node's clock differs from a master's or a time server's, or is outside the validity of a certificate.")
