@@ -28,6 +28,7 @@ const (
 	LogAgent  LogSource = "agent"
 	LogK3s    LogSource = "k3s"
 	LogKernel LogSource = "kernel"
+	LogSystem LogSource = "system" // the whole journal
 )
 
 // JournalRequest requests the next lines of a log.

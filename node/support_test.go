@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/client/support"
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // plantedSecrets is a configuration with a secret in every possible place, and with a failure wherever an error could
@@ -69,7 +71,7 @@ func TestSupportBundle_ContainsExpectedFilesAndNoSecrets(t *testing.T) {
 	var text bytes.Buffer
 	failed, err := support.Write(t.Context(), &text, []support.Machine{
 		{Name: "box", Client: c}, {Name: "../gone", Client: api.NewClient(dir)},
-	})
+	}, support.Options{})
 	require.NoError(t, err)
 	require.Len(t, failed, 1)
 	require.Contains(t, failed[0], "__gone: cannot reach the agent")
@@ -102,6 +104,34 @@ func TestSupportBundle_ContainsExpectedFilesAndNoSecrets(t *testing.T) {
 		"box/metrics.txt", "box/machine.json", "box/agent.log", "failed.txt",
 	}, names)
 
-	_, err = support.Write(t.Context(), io.Discard, []support.Machine{{Name: "gone", Client: api.NewClient(dir)}})
+	_, err = support.Write(t.Context(), io.Discard, []support.Machine{{Name: "gone", Client: api.NewClient(dir)}}, support.Options{})
 	require.ErrorContains(t, err, "cannot reach the agent")
+}
+
+func TestSupportBundle_AddsAllPagesOfJournalOnRequest(t *testing.T) {
+	dir := t.TempDir()
+	// The first entry of the whole journal fills a page.
+	systemtest.WriteExecutable(t, filepath.Join(dir, "journalctl"), []byte(`#!/bin/sh
+case "$*" in
+*"-u k3s"*) echo '{"MESSAGE":"from K3s"}' ;;
+*--after-cursor=first*) echo '{"SYSLOG_IDENTIFIER":"logger","MESSAGE":"second page"}' ;;
+*) printf '{"__CURSOR":"first","MESSAGE":"%0300000d"}' 0 ;;
+esac`))
+	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
+	a.start()
+	a.waitUntil("running", func() bool { return a.phase().Phase == api.PhaseRunning })
+	c := a.client()
+	defer c.Close()
+
+	var text bytes.Buffer
+	_, err := support.Write(t.Context(), &text, []support.Machine{{Name: "box", Client: c}}, support.Options{Journal: true})
+	require.NoError(t, err)
+	bundle, err := zip.NewReader(bytes.NewReader(text.Bytes()), int64(text.Len()))
+	require.NoError(t, err)
+	for name, end := range map[string]string{"box/k3s.log": " from K3s\n", "box/journal.log": " logger: second page\n"} {
+		content, err := fs.ReadFile(bundle, name)
+		require.NoError(t, err)
+		require.True(t, strings.HasSuffix(string(content), end), name)
+	}
 }

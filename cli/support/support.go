@@ -17,20 +17,25 @@ import (
 // NewCommand returns `muster support`.
 func NewCommand() *cobra.Command {
 	var out string
+	var opts support.Options
 	c := &cobra.Command{
 		Use: "support", Args: cobra.NoArgs,
 		Short: "Collect a support bundle",
 		Long: `Write a zip file with diagnostics of this node or, with --site, of every reachable
-node: conditions, status, nodes, events, ledger, rollout, metrics, boot slots,
-memory and disk usage, the TPM's event log, and the agent's logs from the last
-six hours.
+node: conditions, including failed systemd units, status, nodes, events, ledger,
+rollout, metrics, boot slots, memory and disk usage, the TPM's event log, and the
+agent's logs from the last six hours.
 
 The bundle contains no configuration, tokens, keys or K3s data. It does contain
-node names, addresses and IDs, so review it before you publish it.`,
+node names, addresses and IDs, so review it before you publish it.
+
+--journal adds the whole journal and K3s's log from the last six hours. They may
+contain secrets, and require the role admin.`,
 		Example: `  muster support
   muster --site berlin support --out berlin.zip`,
 	}
 	c.Flags().StringVar(&out, "out", "muster-support.zip", "`FILE` to write, or - for standard output")
+	c.Flags().BoolVar(&opts.Journal, "journal", false, "add the journal and K3s's log, which may contain secrets (admins only)")
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		site, name := cmdutil.Target(c)
 		if site != "" && name == "" {
@@ -53,7 +58,7 @@ node names, addresses and IDs, so review it before you publish it.`,
 			for _, m := range known.Members {
 				machines = append(machines, support.Machine{Name: m.Hostname, Client: pool.Client(m.ID)})
 			}
-			return writeSupport(c, out, machines)
+			return writeSupport(c, out, opts, machines)
 		}
 		if name == "" {
 			var err error
@@ -61,20 +66,23 @@ node names, addresses and IDs, so review it before you publish it.`,
 				return err
 			}
 		}
-		return writeSupport(c, out, []support.Machine{{Name: name, Client: cmdutil.Client(c)}})
+		return writeSupport(c, out, opts, []support.Machine{{Name: name, Client: cmdutil.Client(c)}})
 	}
 	return cmdutil.AllowRemote(c)
 }
 
 // writeSupport collects a support bundle from the machines, and writes it if any of them responds.
-func writeSupport(c *cobra.Command, out string, machines []support.Machine) error {
+func writeSupport(c *cobra.Command, out string, opts support.Options, machines []support.Machine) error {
 	var bundle bytes.Buffer
-	failed, err := support.Write(c.Context(), &bundle, machines)
+	failed, err := support.Write(c.Context(), &bundle, machines, opts)
 	if err != nil {
 		return err
 	}
 	for _, line := range failed {
 		fmt.Fprintln(c.ErrOrStderr(), "warning: omitted from the support bundle:", line)
+	}
+	if opts.Journal {
+		fmt.Fprintln(c.ErrOrStderr(), "warning: the journal and K3s's log may contain secrets; do not publish this bundle")
 	}
 	if out == "-" {
 		_, err = c.OutOrStdout().Write(bundle.Bytes())
@@ -82,6 +90,9 @@ func writeSupport(c *cobra.Command, out string, machines []support.Machine) erro
 	}
 	if err := os.WriteFile(out, bundle.Bytes(), 0o600); err != nil {
 		return err
+	}
+	if opts.Journal {
+		return cmdutil.Printf(c, "Wrote %s.\n", out)
 	}
 	return cmdutil.Printf(c, "Wrote %s. It contains node names and addresses; review it before you publish it.\n", out)
 }

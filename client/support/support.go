@@ -1,7 +1,8 @@
 // Package support collects a support bundle for diagnosing machines remotely.
 //
 // The bundle contains only the files in an allowlist ([files]). Nothing is redacted, because pattern matching would
-// miss unknown secrets. Instead, configurations, keys, tokens and K3s's files are never requested.
+// miss unknown secrets. Instead, configurations, keys, tokens and K3s's files are never requested. The exception is
+// [Options.Journal].
 package support
 
 import (
@@ -29,17 +30,32 @@ type Machine struct {
 	Client *api.Client
 }
 
-// machineTimeout covers all requests to one machine. A relay may be slow.
-const machineTimeout = time.Minute
+// Options selects what a bundle contains.
+type Options struct {
+	// Journal adds [journalFiles], which may contain secrets. A node gives them only to an admin.
+	Journal bool
+}
+
+const (
+	// machineTimeout covers all requests to one machine. A relay may be slow. journalTimeout replaces it if the journal
+	// is included.
+	machineTimeout = time.Minute
+	journalTimeout = 5 * time.Minute
+	// journalPeriod is how far back the journal goes, and maxJournalSize limits each of its files, in bytes.
+	journalPeriod  = 6 * time.Hour
+	maxJournalSize = 32 << 20
+)
 
 // maxParallel is the number of machines queried concurrently.
 const maxParallel = 8
 
-// files lists the files collected from each machine.
-var files = []struct {
+type file struct {
 	name    string
 	collect func(context.Context, *api.Client, io.Writer) error
-}{
+}
+
+// files lists the files collected from each machine.
+var files = []file{
 	{"why.txt", func(ctx context.Context, c *api.Client, w io.Writer) error {
 		s, err := api.Call(ctx, c, api.GetStatus, nil)
 		if err != nil {
@@ -79,6 +95,27 @@ var files = []struct {
 	}},
 }
 
+var journalFiles = []file{{"k3s.log", fromJournal(api.LogK3s)}, {"journal.log", fromJournal(api.LogSystem)}}
+
+func fromJournal(source api.LogSource) func(context.Context, *api.Client, io.Writer) error {
+	return func(ctx context.Context, c *api.Client, w io.Writer) error {
+		req := api.JournalRequest{Source: source, Seconds: int64(journalPeriod / time.Second)}
+		for size := 0; size < maxJournalSize; {
+			page, err := api.Call(ctx, c, api.GetJournal, req)
+			if err != nil {
+				return err
+			}
+			n, err := io.WriteString(w, strings.Join(append(page.Lines, ""), "\n"))
+			if err != nil || !page.More {
+				return err
+			}
+			size += n
+			req.Cursor = page.Cursor
+		}
+		return fmt.Errorf("the lines after the first %d MiB", maxJournalSize>>20)
+	}
+}
+
 func asJSON[Req, Resp any](
 	e api.Endpoint[Req, Resp], req Req,
 ) func(context.Context, *api.Client, io.Writer) error {
@@ -93,7 +130,11 @@ func asJSON[Req, Resp any](
 
 // Write queries all machines and writes a zip archive with one directory each. Failures are returned, and listed one
 // per line in failed.txt. If no machine responds, Write writes nothing and returns an error.
-func Write(ctx context.Context, w io.Writer, machines []Machine) (failed []string, err error) {
+func Write(ctx context.Context, w io.Writer, machines []Machine, opts Options) (failed []string, err error) {
+	wanted, timeout := files, machineTimeout
+	if opts.Journal {
+		wanted, timeout = slices.Concat(files, journalFiles), journalTimeout
+	}
 	results := make([]map[string][]byte, len(machines))
 	missing := make([][]string, len(machines))
 	sem := make(chan struct{}, maxParallel)
@@ -102,7 +143,7 @@ func Write(ctx context.Context, w io.Writer, machines []Machine) (failed []strin
 		wg.Go(func() {
 			sem <- struct{}{}
 			defer func() { <-sem }()
-			results[i], missing[i] = m.collect(ctx)
+			results[i], missing[i] = m.collect(ctx, wanted, timeout)
 		})
 	}
 	wg.Wait()
@@ -115,14 +156,14 @@ func Write(ctx context.Context, w io.Writer, machines []Machine) (failed []strin
 		if err != nil {
 			return
 		}
-		var file io.Writer
-		file, err = bundle.CreateHeader(&zip.FileHeader{Name: name, Method: zip.Deflate, Modified: time.Now()})
+		var entry io.Writer
+		entry, err = bundle.CreateHeader(&zip.FileHeader{Name: name, Method: zip.Deflate, Modified: time.Now()})
 		if err == nil {
-			_, err = file.Write(text)
+			_, err = entry.Write(text)
 		}
 	}
 	for i, m := range machines {
-		for _, f := range files {
+		for _, f := range wanted {
 			if text := results[i][f.name]; len(text) > 0 {
 				add(m.dirName()+"/"+f.name, text)
 			}
@@ -137,21 +178,23 @@ func Write(ctx context.Context, w io.Writer, machines []Machine) (failed []strin
 	return failed, err
 }
 
-// collect returns the machine's responses by file name, and a message for each failure.
-func (m Machine) collect(ctx context.Context) (results map[string][]byte, failed []string) {
-	ctx, cancel := context.WithTimeout(ctx, machineTimeout)
+// collect returns the machine's responses by file name, and a message for each failure. It keeps the part of a
+// log that arrived before a failure.
+func (m Machine) collect(ctx context.Context, wanted []file, timeout time.Duration) (results map[string][]byte, failed []string) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	results = map[string][]byte{}
 	var firstError string
-	for _, f := range files {
+	for _, f := range wanted {
 		var text bytes.Buffer
 		if err := f.collect(ctx, m.Client, &text); err != nil {
 			reason := sanitize.Line(err.Error())
 			firstError = cmp.Or(firstError, reason)
 			failed = append(failed, fmt.Sprintf("%s/%s: %s", m.dirName(), f.name, reason))
-			continue
 		}
-		results[f.name] = text.Bytes()
+		if text.Len() > 0 {
+			results[f.name] = text.Bytes()
+		}
 	}
 	if len(results) == 0 {
 		failed = []string{m.dirName() + ": " + firstError}

@@ -24,6 +24,7 @@ var journalFilters = map[api.LogSource][]string{
 	api.LogAgent:  {"-u", "muster"},
 	api.LogK3s:    {"-u", "k3s", "-u", "k3s-agent"},
 	api.LogKernel: {"_TRANSPORT=kernel"},
+	api.LogSystem: nil,
 }
 
 // Journal returns a page of a log from the systemd journal.
@@ -31,7 +32,7 @@ func Journal(ctx context.Context, req api.JournalRequest) (api.JournalPage, erro
 	filter, known := journalFilters[req.Source]
 	switch {
 	case !known:
-		return api.JournalPage{}, api.UsageError(fmt.Errorf("unknown log %.64q; use agent, k3s or kernel", req.Source))
+		return api.JournalPage{}, api.UsageError(fmt.Errorf("unknown log %.64q; use agent, k3s, kernel or system", req.Source))
 	case req.Source != api.LogAgent && !api.CallerOf(ctx).Role.Includes(roles.LevelAdmin):
 		return api.JournalPage{}, fmt.Errorf("%w: the %s log may contain secrets, and requires the role admin",
 			api.ErrRefused, req.Source)
@@ -44,7 +45,7 @@ func Journal(ctx context.Context, req api.JournalRequest) (api.JournalPage, erro
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	// --lines is not used, because its meaning next to --since depends on systemd's version.
-	args := slices.Concat([]string{"--output=json", "--output-fields=MESSAGE", "--all", "--quiet", start}, filter)
+	args := slices.Concat([]string{"--output=json", "--output-fields=MESSAGE,SYSLOG_IDENTIFIER", "--all", "--quiet", start}, filter)
 	cmd := exec.CommandContext(ctx, "journalctl", args...)
 	stderr := &strings.Builder{}
 	cmd.Stderr = stderr
@@ -74,12 +75,13 @@ type journalEntry struct {
 	Cursor       string          `json:"__CURSOR"`
 	Microseconds int64           `json:"__REALTIME_TIMESTAMP,string"`
 	Message      json.RawMessage `json:"MESSAGE"`
+	Program      json.RawMessage `json:"SYSLOG_IDENTIFIER"`
 }
 
-// text returns the message, which is an array of bytes if it is not printable.
-func (e journalEntry) text() (text string) {
+// fieldText returns the value of an entry's field, which is an array of bytes if it is not printable.
+func fieldText(field json.RawMessage) (text string) {
 	var binary []byte
-	if json.Unmarshal(e.Message, &text) != nil && json.Unmarshal(e.Message, &binary) == nil {
+	if json.Unmarshal(field, &text) != nil && json.Unmarshal(field, &binary) == nil {
 		return string(binary)
 	}
 	return text
@@ -95,7 +97,10 @@ func readPage(r io.Reader, req api.JournalRequest) (api.JournalPage, error) {
 		} else if err != nil {
 			return page, err
 		}
-		text := entry.text()
+		text := fieldText(entry.Message)
+		if req.Source == api.LogSystem {
+			text = fieldText(entry.Program) + ": " + text
+		}
 		page.Cursor = entry.Cursor
 		size = size + len(text) + 1
 		if req.Source != api.LogAgent {

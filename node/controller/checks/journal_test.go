@@ -28,6 +28,10 @@ func TestJournal_FiltersAndPagesEntries(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "1970-01-01T00:01:00Z hi", page.Lines[1])
 
+	page, err = readPage(strings.NewReader(`{"SYSLOG_IDENTIFIER":"sshd","MESSAGE":"hi"}`), api.JournalRequest{Source: api.LogSystem})
+	require.NoError(t, err)
+	require.Equal(t, []string{"1970-01-01T00:00:00Z sshd: hi"}, page.Lines)
+
 	page, err = readPage(strings.NewReader(""), api.JournalRequest{Cursor: "c"})
 	require.NoError(t, err)
 	require.Equal(t, "c", page.Cursor)
