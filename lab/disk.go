@@ -16,6 +16,7 @@ import (
 
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/k3s/upstream"
 	"github.com/muster-edge/muster/upgrade"
 	initramfs "github.com/muster-edge/muster/upgrade/boot"
 	"github.com/muster-edge/muster/upgrade/diskcrypt"
@@ -212,6 +213,9 @@ func bootDisk(ctx context.Context, task *nodeTask, root string) (_ *bootInfo, er
 	if err := exposeImageIdentity(root); err != nil {
 		return nil, err
 	}
+	if err := exposeImageFiles(root); err != nil {
+		return nil, err
+	}
 	for name, binary := range map[string]*string{"muster": &task.Binary, "k3s": &task.K3s} {
 		path := filepath.Join(root+slotMount, "usr/bin", name)
 		if exists(filepath.Dir(path), name) && !isStub(path) {
@@ -341,6 +345,15 @@ func mountSlot(path, at string) error {
 	}
 	defer loop.Close() // the mount holds its own reference
 	return mount(loop.Name(), at, "ext4", unix.MS_RDONLY, "")
+}
+
+// exposeImageFiles copies the slot's stages and manifests to where the agent finds them after a real boot.
+func exposeImageFiles(root string) error {
+	const imageMount = "/run/initramfs/image"
+	return errors.Join(
+		copyTree(root+slotMount+"/system/oem", root+"/system/oem"),
+		copyTree(root+slotMount+upstream.ManifestsDir, root+imageMount+upstream.ManifestsDir),
+	)
 }
 
 // exposeImageIdentity overlays the slot's image metadata on the node's /usr, which is the host's and read-only.

@@ -16,7 +16,7 @@ import (
 // WriteImage writes the rootfs of a lab image, a few kilobytes in size, to dir. [Options.Image] and `muster os upgrade
 // IMAGE` accept it as dir:PATH. It contains a version and stubs for the required files (docs/reference/os.md) that a lab node
 // does not use or gets from the lab. files maps additional paths to their contents. Nodes that boot the image run its
-// usr/bin/muster and usr/bin/k3s, if given.
+// usr/bin/muster and usr/bin/k3s, if given, and their agent gets its stages and K3s manifests.
 func WriteImage(dir, version string, files map[string]string) error {
 	all := map[string]string{
 		"etc/os-release":                  "IMAGE_ID=lab\nIMAGE_VERSION=" + version + "\n",

@@ -496,7 +496,8 @@ func newImageCommand() *cobra.Command {
 		Short: "Create a minimal OS image for lab nodes",
 		Long: `Write the root file system of a minimal OS image to DIR, for testing upgrades. Nodes
 that run it use the lab's muster and K3s binaries, unless you replace DIR/usr/bin/muster
-or add DIR/usr/bin/k3s.`,
+or add DIR/usr/bin/k3s. The agent runs its stages from DIR/system/oem, and gives K3s the
+manifests in DIR/var/lib/rancher/k3s/server/manifests.`,
 		Example: `  muster lab image v1 /tmp/v1
   muster lab up --nodes 3 --config site.yaml --image dir:/tmp/v1
   muster lab image v2 .cache/lab/nodes/n1/usr-local/v2
