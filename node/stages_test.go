@@ -133,6 +133,20 @@ stages:
 	require.NoError(t, a.stages.Check(t.Context()))
 }
 
+func TestStageRunner_AddsCheckOfSiteToThatOfImage(t *testing.T) {
+	base := loopbackConfig(testToken(t), "", 1)
+	for check, failed := range map[string][]string{"[{name: site, commands: [exit 1]}]": {"image", "site"}, "[]": {"image"}, "": nil} {
+		site := base + "\nstages:\n  muster.check: " + check
+		s := &stageRunner{config: testConfig(t, site)}
+		s.load(imageSources(t, "stages: {muster.check: [{name: image, commands: [exit 1]}]}", site))
+		err := s.Check(t.Context())
+		require.Equal(t, failed == nil, err == nil, check)
+		for _, name := range failed {
+			require.ErrorContains(t, err, `step "`+name+`"`)
+		}
+	}
+}
+
 func TestStageRunner_FailsCheckIfFileOfImageIsSkipped(t *testing.T) {
 	site := loopbackConfig(testToken(t), "", 1)
 	for image, isValid := range map[string]bool{

@@ -48,7 +48,8 @@ func NewCommand() *cobra.Command {
 		Long: `Run the node agent in the foreground. systemd starts it at boot.
 
 The agent reads the cloud-config from /oem, /usr/local/cloud-config, /etc/muster and the
-kernel command line, joins or bootstraps the site, and runs K3s in the node's role.
+kernel command line, joins or bootstraps the site, and runs K3s in the node's role. It
+also runs the stages in the image's /system/oem.
 SIGTERM stops the agent and leaves K3s running.`,
 		RunE: withLastError(func(c *cobra.Command) error {
 			store := machine.NewConfigStore(c)
