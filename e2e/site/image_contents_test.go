@@ -1,7 +1,9 @@
 package site
 
 import (
+	"archive/zip"
 	"fmt"
+	"io/fs"
 	"strings"
 	"testing"
 
@@ -19,8 +21,8 @@ import (
 func applianceImage(t *testing.T, version, check string, configMaps ...string) string {
 	var manifest strings.Builder
 	for _, name := range configMaps {
-		fmt.Fprintf(&manifest, "---\n{apiVersion: v1, kind: ConfigMap, data: {release: %s}, "+
-			"metadata: {name: %s, namespace: default, labels: {app: appliance}}}\n", version, name)
+		fmt.Fprintf(&manifest, "---\napiVersion: v1\nkind: ConfigMap\ndata: {release: %s}\n"+
+			"metadata: {name: %s, namespace: default, labels: {app: appliance}}\n", version, name)
 	}
 	return buildImage(t, version, map[string]string{
 		upstream.ManifestsDir + "/appliance.yaml": manifest.String(),
@@ -50,6 +52,7 @@ func TestLongImage_BringsItsManifests(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 1
+	config.Extra = map[string]any{"upgrade": map[string]any{"health_deadline": "2m"}}
 	s := startSite(t, 1, config, withImage(applianceImage(t, "v1", "true", "dropped", "kept")))
 	s.waitReady(readyTimeout)
 	s.waitConfigMaps("dropped=v1 kept=v1")
@@ -84,7 +87,6 @@ func TestLongImage_IsRolledBackByItsOwnCheck(t *testing.T) {
 	require.Contains(t, reason.String(), "the broker runs")
 	_, found := halted.Conditions.Find(condition.NodeRolledBack)
 	require.True(t, found, halted.Conditions)
-	t.Log(s.collectWhy())
 
 	s.startRollout(master, applianceImage(t, "v3", "grep v3 /run/release"))
 	s.waitTarget(master, "v3")
@@ -94,5 +96,12 @@ func TestLongImage_IsRolledBackByItsOwnCheck(t *testing.T) {
 	t.Log("a node names its failed unit")
 	s.run(worker, "sed", "-i", `1a [ "$1" != list-units ] || exec echo broker.service loaded failed failed Broker`,
 		"/usr/local/sbin/systemctl")
-	t.Log(s.waitWhy(shortTimeout, worker, string(condition.UnitFailed), "broker.service"))
+	s.waitWhy(shortTimeout, worker, string(condition.UnitFailed), "broker.service")
+	require.Contains(t, s.run(worker, "sh", "-c", "muster support --journal --out /run/support.zip 2>&1"), "may contain secrets")
+	text := s.run(worker, "cat", "/run/support.zip")
+	bundle, err := zip.NewReader(strings.NewReader(text), int64(len(text)))
+	require.NoError(t, err)
+	why, err := fs.ReadFile(bundle, s.rows()[worker].Hostname+"/why.txt")
+	require.NoError(t, err)
+	require.Contains(t, string(why), "broker.service")
 }
