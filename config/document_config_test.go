@@ -56,7 +56,7 @@ match on all initial nodes. After bootstrap, only ~muster config apply~ changes 
 3. The file at ~config_url~.
 
 Maps merge recursively, lists of maps are concatenated, and other lists gain missing items. Other values are replaced.
-The [stages of the OS image](../guides/os-image.md#add-stages-and-a-health-check), in ~/system/oem~, come before all of these.
+The [stages of the OS image](../guides/os-image.md#add-stages-and-a-health-check), in ~/system/oem~, come first.
 `)
 
 // withBackticks replaces ~ with backticks, which a Go raw string cannot contain.
