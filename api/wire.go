@@ -79,6 +79,8 @@ type Node struct {
 	LANAddresses []netip.Addr `json:"lan_addresses"`
 	// ImageVersion is the image's human-readable version.
 	ImageVersion string `json:"image_version"`
+	// Verdict is the result of the image's health check. It is empty if the node did not boot from a slot.
+	Verdict Verdict `json:"health_check,omitempty"`
 	// LastSeen is the time of the last contact with the node. It is the current time while the node is online, and zero
 	// if there was no contact since the reporting agent started.
 	LastSeen time.Time `json:"last_seen"`

@@ -141,7 +141,7 @@ func (v *statusView) nodes() []api.Node {
 		r := api.Node{
 			ID: id.String(), Hostname: cmp.Or(state.Names[node], f.Hostname), Role: state.Roles[node],
 			Phase: f.Phase, Ready: f.Ready, Version: f.Version, K3sVersion: f.Kubernetes.Version,
-			Slot: f.Slot, Image: f.Image, ImageVersion: f.ImageVersion, Path: api.PathSelf,
+			Slot: f.Slot, Image: f.Image, ImageVersion: f.ImageVersion, Verdict: f.Verdict, Path: api.PathSelf,
 			LANAddresses: f.LANAddresses(), LastSeen: time.Now().UTC(),
 		}
 		reported := f.Condition

@@ -47,7 +47,8 @@ type Login struct {
 	Replace bool
 	// Confirm is nil if the caller has created the machines itself.
 	Confirm *cmdutil.Confirmation
-	// Machines, if set, is how many must be ready. The site must then also be healthy.
+	// Machines, if set, is how many must be ready. The site must then also be healthy, and their images must have
+	// passed their health checks.
 	Machines int
 	// Timeout limits each wait.
 	Timeout time.Duration
@@ -234,20 +235,31 @@ func masterIDs(nodes []api.Node) (ids []string) {
 
 func (l *Login) checkReady(ctx context.Context) error {
 	summary, nodes, err := ask(ctx, l, api.GetSummary)
-	var unready []string
+	if err != nil {
+		return err
+	}
+	return l.assess(summary.Health, nodes)
+}
+
+// assess returns what the login is still waiting for, or nil.
+func (l *Login) assess(health api.Health, nodes []api.Node) error {
+	var unready, onTrial []string
 	for _, n := range nodes {
 		if !n.Ready && (n.Phase != api.PhaseUnreachable || l.Machines > 0) {
 			unready = append(unready, n.Hostname)
 		}
+		if n.Verdict != api.VerdictGood {
+			onTrial = append(onTrial, n.Hostname)
+		}
 	}
 	switch {
-	case err != nil:
-		return err
 	case l.Machines == 0 && slices.ContainsFunc(nodes, lacksCNI): // the user may be logging in to install it
 		fmt.Fprintln(l.Command.OutOrStdout(), "Flannel is disabled. The nodes will be ready once they have a CNI plugin.")
 	case len(unready) > 0:
 		return fmt.Errorf("waiting for %s to be ready", roles.JoinNames(unready))
-	case l.Machines > 0 && summary.Health.Verdict() != api.SiteHealthy:
+	case l.Machines > 0 && len(onTrial) > 0:
+		return fmt.Errorf("waiting for the image to pass its health check on %s", roles.JoinNames(onTrial))
+	case l.Machines > 0 && health.Verdict() != api.SiteHealthy:
 		return errors.New("waiting for the site to be healthy")
 	}
 	return nil

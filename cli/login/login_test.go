@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/client"
 )
@@ -59,5 +60,17 @@ func TestNotFormedError_PrintsAdminsCommandForUnlistedKey(t *testing.T) {
 		text := l.notFormedError(client.Contact{HasUnproved: true}).Error()
 		assert.Equal(t, isSecond, strings.Contains(text, "`muster user add "+key.ID().String()+" --name "), text)
 		assert.NotContains(t, l.notFormedError(client.Contact{}).Error(), "user add", "no machine has responded")
+	}
+}
+
+func TestAssess_WaitsForHealthCheckOfEveryImage(t *testing.T) {
+	var health api.Health
+	for _, name := range api.CheckNames {
+		health.Checks = append(health.Checks, api.Check{Name: name, State: api.CheckPassing})
+	}
+	for _, verdict := range []api.Verdict{"", api.VerdictUndecided, api.VerdictBad, api.VerdictGood} {
+		nodes := []api.Node{{Ready: true, Verdict: api.VerdictGood}, {Ready: true, Verdict: verdict}}
+		assert.Equal(t, verdict == api.VerdictGood, (&Login{Machines: 2}).assess(health, nodes) == nil, verdict)
+		assert.NoError(t, (&Login{}).assess(health, nodes), "`muster login` needs only ready nodes")
 	}
 }
