@@ -123,7 +123,7 @@ func rejectOtherFormats(f *os.File) error {
 		at            int64
 		magic, is, do string
 	}{
-		{0x8001, "CD001", "an ISO image", "write it to a USB drive with `dd if=FILE of=/dev/sdX " +
+		{isoMagicOffset, isoMagic, "an ISO image", "write it to a USB drive with `dd if=FILE of=/dev/sdX " +
 			"bs=4M conv=fsync`"},
 		{0, "QFI\xfb", "a qcow2 image", "convert it with `qemu-img convert -O raw FILE disk.raw`"},
 		{0, "KDMV", "a VMDK image", "convert it with `qemu-img convert -O raw FILE disk.raw`"},
