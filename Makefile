@@ -89,10 +89,10 @@ os-image: build ## build the Muster OS image with a K3s release in build/os, or 
 .PHONY: libvirt
 libvirt: require-root os-image ## build the OS image, and create a site of MACHINES (3) VMs from it; LIBVIRTFLAGS=-h lists more (needs root)
 	hack/install /etc/libvirt/libvirtd.conf:libvirt-daemon-system virsh:libvirt-clients dnsmasq:dnsmasq-base qemu-img:qemu-utils \
-		$(qemu-$(or $(OS_ARCH),$(shell $(GO) env GOARCH)))
+		swtpm_setup:swtpm-tools $(qemu-$(or $(OS_ARCH),$(shell $(GO) env GOARCH)))
 	bin/muster deploy libvirt ocifile:$(or $(OS_OUT),build/os$(OS_ARCH:%=-%))/muster-os.tar --nodes $(MACHINES) $(OS_ARCH:%=--platform linux/%) $(LIBVIRTFLAGS)
 
-qemu-amd64 = qemu-system-x86_64:qemu-system-x86
+qemu-amd64 = qemu-system-x86_64:qemu-system-x86 /usr/share/OVMF/OVMF_CODE_4M.fd:ovmf
 qemu-arm64 = qemu-system-aarch64:qemu-system-arm /usr/share/AAVMF/AAVMF_CODE.fd:qemu-efi-aarch64
 
 .PHONY: demo

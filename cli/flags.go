@@ -19,7 +19,8 @@ const sourceFlags = "--cache --insecure --limit-rate --mirror"
 var flagLimits = []struct{ command, flags, with, without string }{
 	{flags: "--run-dir", with: "--site"},
 	{flags: "--lose-volumes --lose-newer", with: "--cancel"},
-	{command: "deploy libvirt", flags: "--config --emulate --key --memory --nodes --platform --timeout " + sourceFlags, with: "--down"},
+	{command: "deploy libvirt", flags: "--config --keep-config --key --platform --timeout " + sourceFlags, with: "--down"},
+	{command: "deploy libvirt", flags: "--disk --emulate --memory --nodes --tpm --uefi", with: "--down"},
 	{command: "fleet", flags: "--all --cached --output --search", with: "--listen"},
 	{command: "fleet list", flags: "--all --cached --output --search", with: "--listen"},
 	{command: "fleet remove", flags: "--confirm", without: "--erase"},

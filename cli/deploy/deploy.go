@@ -126,7 +126,7 @@ on first boot. Requires root, and --privileged in a container.
 		RunE: func(c *cobra.Command, args []string) error {
 			bytes, err := parseSize(size)
 			if err != nil {
-				return cmdutil.UsageError(err)
+				return cmdutil.UsageError(fmt.Errorf("--size %w", err))
 			}
 			return flags.makeFile(c, args, config.ByDiskImage, func(o deploy.DiskOptions) (deploy.Result, error) {
 				o.Size = bytes
@@ -211,7 +211,7 @@ func parseSize(s string) (int64, error) {
 	}
 	n, err := strconv.ParseUint(digits, 10, 64)
 	if err != nil || n == 0 || n > (1<<50)>>shift {
-		return 0, fmt.Errorf("--size %q: must be a number with the suffix K, M, G or T, such as 8G", s)
+		return 0, fmt.Errorf("%q: must be a number with the suffix K, M, G or T, such as 8G", s)
 	}
 	return int64(n << shift), nil
 }

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"runtime"
-	"slices"
+	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -15,168 +15,229 @@ import (
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/login"
 	"github.com/muster-edge/muster/client"
-	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/deploy/libvirt"
-	"github.com/muster-edge/muster/deploy/smoketest"
 	"github.com/muster-edge/muster/internal/process"
-	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/p2p/address"
-	"github.com/muster-edge/muster/upgrade/contract"
+	"github.com/muster-edge/muster/roles"
 )
 
 const (
-	libvirtDown = "`muster deploy libvirt --down`"
+	defaultLibvirtName = "libvirt"
+	// maxLibvirtName leaves room for a machine's number in its serial number.
+	maxLibvirtName = 32
 	// minMemoryMiB is what a worker needs (docs/requirements.md).
 	minMemoryMiB = 1024
 	// kvmBootTimeout is how long a boot with KVM may take. With some nested virtualisation, it hangs.
 	kvmBootTimeout = 3 * time.Minute
 )
 
+// libvirtDown returns the command that deletes a site.
+func libvirtDown(name string) string {
+	if name == defaultLibvirtName {
+		return "`muster deploy libvirt --down`"
+	}
+	return "`muster deploy libvirt --name " + name + " --down`"
+}
+
 // libvirtFlags holds the flags of `muster deploy libvirt`.
 type libvirtFlags struct {
-	image            Flags
-	config           string
-	nodes, memoryMiB int
-	emulate          bool
-	timeout          time.Duration
+	image              Flags
+	name, config, logs string
+	keepConfig         bool
+	nodes              int
+	hardware           libvirt.Hardware
+	timeout            time.Duration
 }
 
 func newLibvirtCommand() *cobra.Command {
 	flags := libvirtFlags{image: Flags{firmware: string(deploy.FirmwareBoth)}}
 	var confirm *cmdutil.Confirmation
+	var disks []string
 	var down bool
 	c := &cobra.Command{
-		Use: "libvirt IMAGE [--nodes N]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: cmdutil.CompleteOneReference,
+		Use: "libvirt SOURCE [--nodes N]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: cmdutil.CompleteOneReference,
 		Short: "Create a site of virtual machines with libvirt",
-		Long: `Create the virtual machines muster-n1 to muster-nN, wait until their site is healthy,
-and log in to it, which adds a context to your kubeconfig. Its name is libvirt. Requires root.
+		Long: `Create the virtual machines NAME-1 to NAME-N, wait until their image has passed its
+health check and their site is healthy, and log in to it. SOURCE is an OS image, or a
+file from ` + "`muster deploy disk` or `muster deploy iso`" + `. Requires root.
 
-The command generates what --config omits: a token, three masters if there are at
-least three nodes, a virtual IP, and admin access for this machine's key.
+The configuration is that of --config, or else the one in the file. The VMs get a copy
+with a new token, this computer as an admin, and no setting with which Muster would
+contact your other sites or their services. The network is the /24 of the virtual IP.
 
-Run it again to resume after an interruption, start stopped machines or add workers.
---down deletes the machines, their network and storage pool, and the generated files.
+Run it again to resume, to start stopped machines, or with more --nodes to add machines,
+also from another SOURCE. --down deletes the site.
 
 ` + cmdutil.ReferenceForms,
 		Example: `  muster deploy libvirt ocifile:muster-os.tar --nodes 3
   muster --site libvirt nodes
-  muster deploy libvirt --down`,
+  muster deploy libvirt --down
+  muster deploy libvirt installer.iso --name ci --uefi --tpm --disk 100G --logs logs`,
 		RunE: func(c *cobra.Command, args []string) error {
 			switch {
+			case !roles.IsLabel(flags.name) || len(flags.name) > maxLibvirtName:
+				return cmdutil.UsageError(fmt.Errorf("--name must be at most %d lower-case letters, digits and inner hyphens", maxLibvirtName))
 			case down:
-				return removeLibvirtSite(c, confirm)
+				return flags.removeSite(c, confirm)
 			case confirm.DryRun():
 				return cmdutil.UsageError(errors.New("--dry-run applies only to --down"))
 			case cmdutil.OptionalArg(args) == "":
-				return cmdutil.UsageError(fmt.Errorf("IMAGE is required; see `%s --help`", c.CommandPath()))
+				return cmdutil.UsageError(fmt.Errorf("SOURCE is required; see `%s --help`", c.CommandPath()))
 			case flags.nodes < 1 || flags.nodes > libvirt.MaxMachines:
 				return cmdutil.UsageError(fmt.Errorf("--nodes must be between 1 and %d", libvirt.MaxMachines))
-			case flags.memoryMiB < minMemoryMiB:
+			case flags.hardware.MemoryMiB < minMemoryMiB:
 				return cmdutil.UsageError(fmt.Errorf("--memory must be at least %d (MiB)", minMemoryMiB))
+			case len(disks) > libvirt.MaxExtraDisks:
+				return cmdutil.UsageError(fmt.Errorf("--disk may be given at most %d times", libvirt.MaxExtraDisks))
 			case flags.timeout <= 0:
 				return cmdutil.UsageError(errors.New("--timeout must be positive"))
 			}
-			err := flags.run(c, args[0])
-			switch {
-			case errors.Is(err, libvirt.ErrSiteMismatch):
-				return cmdutil.RefusedError(fmt.Errorf("%w; run %s to delete them", err, libvirtDown))
-			case errors.Is(err, libvirt.ErrNameTaken):
-				return cmdutil.RefusedError(err)
+			for _, disk := range disks {
+				size, err := parseSize(disk)
+				if err != nil || size < 1<<20 {
+					return cmdutil.UsageError(fmt.Errorf("--disk %q: must be a number with the suffix M, G or T, such as 8G", disk))
+				}
+				flags.hardware.ExtraDisks = append(flags.hardware.ExtraDisks, size)
 			}
-			return cmdutil.OSError(cmdutil.WrapInterrupted(err, "run the same command to resume, or "+libvirtDown+" to clean up"))
+			return flags.explain(flags.run(c, args[0]))
 		},
 	}
 	flags.image.options = cmdutil.AddSourceFlags(c)
 	cmdutil.AddPlatformFlag(c)
 	f := c.Flags()
-	f.StringVar(&flags.config, "config", "", "cloud-config with further settings (\"-\" reads standard input)")
+	f.StringVar(&flags.name, "name", defaultLibvirtName, "`NAME` of the site, and prefix of its machines")
+	f.StringVar(&flags.config, "config", "", "cloud-config to use instead of the one in SOURCE (\"-\" reads standard input)")
+	f.BoolVar(&flags.keepConfig, "keep-config", false, "use the configuration unchanged, so that the VMs are part of the real site")
 	f.IntVar(&flags.nodes, "nodes", 3, "number of virtual machines")
-	f.IntVar(&flags.memoryMiB, "memory", 4096, "memory of each new machine, in MiB")
-	f.BoolVar(&flags.emulate, "emulate", false, "do not use KVM, even if libvirt offers it")
+	f.IntVar(&flags.hardware.MemoryMiB, "memory", 4096, "memory of each new machine, in MiB")
+	f.StringArrayVar(&disks, "disk", nil, "give each new machine a further, empty disk of this `SIZE`, such as 100G; may be repeated")
+	f.BoolVar(&flags.hardware.UEFI, "uefi", false, "boot new machines with UEFI instead of BIOS")
+	f.BoolVar(&flags.hardware.TPM, "tpm", false, "give each new machine a TPM 2.0")
+	f.BoolVar(&flags.hardware.Emulated, "emulate", false, "do not use KVM, even if libvirt offers it")
 	f.DurationVar(&flags.timeout, "timeout", 30*time.Minute, "how long to wait for each step")
+	f.StringVar(&flags.logs, "logs", "",
+		"save the consoles and a support bundle in `DIR` (default: only after a failure, in a temporary directory)")
 	f.BoolVar(&down, "down", false, "delete the site")
 	confirm = cmdutil.AddConfirmFlags(c)
 	return c
 }
 
-func removeLibvirtSite(c *cobra.Command, confirm *cmdutil.Confirmation) error {
-	fmt.Fprintln(c.ErrOrStderr(), "The site's virtual machines, their disks, their network and the generated files will be deleted.")
+// explain adds the next step and the exit code to an error of run.
+func (f libvirtFlags) explain(err error) error {
+	switch {
+	case errors.Is(err, libvirt.ErrSiteMismatch):
+		return cmdutil.RefusedError(fmt.Errorf("%w; choose another --name, or run %s to delete them", err, libvirtDown(f.name)))
+	case errors.Is(err, libvirt.ErrSubnetInUse):
+		return cmdutil.RefusedError(fmt.Errorf("%w; remove that network, or use a --config whose kubevip.eip is in another /24", err))
+	case errors.Is(err, libvirt.ErrNameTaken), errors.Is(err, libvirt.ErrNotIsolated):
+		return cmdutil.RefusedError(err)
+	case errors.Is(err, deploy.ErrNotAMedium):
+		return cmdutil.UsageError(fmt.Errorf("%w; for an OCI archive, use ocifile:FILE", err))
+	}
+	return cmdutil.OSError(cmdutil.WrapInterrupted(err, "run the same command to resume, or "+libvirtDown(f.name)+" to clean up"))
+}
+
+func (f libvirtFlags) removeSite(c *cobra.Command, confirm *cmdutil.Confirmation) error {
+	fmt.Fprintf(c.ErrOrStderr(), "The virtual machines of the site %s, their disks, their network and the generated files "+
+		"will be deleted.\n", f.name)
 	if proceed, err := confirm.Ask(c); !proceed {
 		return err
 	}
-	if err := (libvirt.Site{}).Down(c.Context()); err != nil {
+	site := libvirt.Site{Name: f.name}
+	if f.logs != "" {
+		f.saveLogs(c, site)
+	}
+	if err := site.Down(c.Context()); err != nil {
 		return cmdutil.OSError(err)
 	}
-	files, err := loadLibvirtFiles()
+	files, err := loadLibvirtFiles(f.name)
 	if err != nil {
 		return err
 	}
 	if files.checkName() == nil {
-		err = login.RemoveContext(libvirtSite)
+		err = login.RemoveContext(f.name)
 	}
 	return errors.Join(err, files.remove())
 }
 
 func (f libvirtFlags) run(c *cobra.Command, reference string) error {
-	ctx := c.Context()
-	o, _, err := f.image.Read(c, reference, config.ByDiskImage)
-	if err != nil {
-		return err
-	}
-	files, err := loadLibvirtFiles()
+	files, err := loadLibvirtFiles(f.name)
 	if err != nil {
 		return err
 	}
 	if err := cmp.Or(files.checkNoFleet(), files.checkName()); err != nil {
 		return err
 	}
-	text, cfg, err := f.completeConfig(c, files)
+	source, err := f.openSource(c, reference)
 	if err != nil {
 		return err
 	}
-	if err := setConfig(&o, text, cfg); err != nil {
+	given, err := f.readConfig(c, source)
+	if err != nil {
 		return err
 	}
-	meter := cmdutil.StartImageMeter(c, reference, &o.Options)
+	site := libvirt.Site{Name: f.name, Hardware: f.hardware}
+	if site.Routes, err = libvirt.HostRoutes(); err != nil {
+		return err
+	}
+	exists, err := site.Exists(c.Context())
+	if err != nil {
+		return err
+	}
+	if exists {
+		err = f.checkSameConfig(files, given)
+	} else {
+		err = f.configureNewSite(c, files, site, given)
+	}
+	if err != nil {
+		return err
+	}
+	cfg, err := f.applyConfig(c, files, source)
+	if err != nil {
+		return err
+	}
+	site.Network = files.Network
+
+	meter := cmdutil.StartImageMeter(c, reference, &source.Options)
 	defer meter.Close()
-	o.Progress = meter.ShowProgress
-	site, err := f.plan(ctx, &o)
-	if err != nil {
+	source.Progress = meter.ShowProgress
+	site.Step = func(name string) { meter.Report(name, 0, 0) }
+	if err := f.plan(c.Context(), &site, source); err != nil {
 		return err
 	}
-	site.Step = func(name string) { meter.Report(name, 0, 0) }
-	site.Disk = func(ctx context.Context, path string) error {
-		o.Out = path
-		built, err := deploy.Disk(ctx, o)
-		if err != nil {
+	site.Source.Write = func(ctx context.Context, path string) error {
+		if err := source.write(ctx, path, f.keepConfig); err != nil || exists {
 			return err
 		}
-		if !slices.Contains(site.Content, built.Identity.ID) {
-			return fmt.Errorf("%s changed while the disk was built. Repeat the command", reference)
-		}
-		return files.create(text, cfg)
+		return files.create(cfg)
 	}
-	if err := site.Up(ctx, f.nodes); err != nil {
+	if err := site.Up(c.Context(), f.nodes); err != nil {
 		return err
 	}
-	if site.Emulated && !f.emulate {
+	if site.Emulated && !f.hardware.Emulated {
 		meter.Warn("KVM is unavailable for the image's architecture, so the machines are emulated. " +
 			"Booting takes minutes, and Kubernetes may never become ready")
 	}
 	meter.Report("wait for the machines to boot", 0, 0)
-	err = site.WhileRunning(ctx, f.nodes, func(running context.Context) error {
-		if err := f.waitForBoot(running, site); err != nil {
+	canForm := f.nodes >= libvirt.MinMachines(cfg)
+	err = site.WhileRunning(c.Context(), f.nodes, func(running context.Context) error {
+		if err := f.waitForBoot(running, site); err != nil || !canForm {
 			return err
 		}
 		meter.Close()
-		if err := f.logIn(running, c, files.client); err != nil {
-			return fmt.Errorf("%w. The first machine's console is in %s", err, libvirt.Machines(1)[0].ConsoleLog())
-		}
-		return nil
+		return f.logIn(running, c, files.client, site)
 	})
-	if err != nil {
+	meter.Close()
+	if err != nil || f.logs != "" {
+		f.saveLogs(c, site)
+	}
+	switch {
+	case err != nil:
 		return err
+	case !canForm:
+		return cmdutil.Printf(c, "The site has not formed, because its configuration requires %d machines. "+
+			"Repeat the command with --nodes %[1]d, and this or another SOURCE.\n", libvirt.MinMachines(cfg))
 	}
 	return cmdutil.Printf(c, "The site is healthy. Its configuration is in %s.\n", files.path(libvirtConfigFile))
 }
@@ -192,9 +253,9 @@ func (f libvirtFlags) waitForBoot(ctx context.Context, site libvirt.Site) error 
 			return nil
 		case !site.Emulated && time.Since(start) > kvmBootTimeout:
 			return cmdutil.TimeoutError(fmt.Errorf("no machine has booted. If this host is itself a VM, its KVM may be "+
-				"broken: run %s, and try again with --emulate", libvirtDown))
+				"broken: run %s, and try again with --emulate", libvirtDown(site.Name)))
 		case time.Since(start) > f.timeout:
-			return cmdutil.TimeoutError(fmt.Errorf("no machine has booted; see %s", libvirt.Machines(1)[0].ConsoleLog()))
+			return cmdutil.TimeoutError(fmt.Errorf("no machine has booted; see %s", site.Machines(1)[0].ConsoleLog()))
 		}
 		if err := process.Sleep(ctx, 5*time.Second); err != nil {
 			return err
@@ -203,13 +264,13 @@ func (f libvirtFlags) waitForBoot(ctx context.Context, site libvirt.Site) error 
 }
 
 // logIn is `muster login --yes --replace`, because only the site's own machines are on their network.
-func (f libvirtFlags) logIn(ctx context.Context, c *cobra.Command, laptop client.Config) error {
-	site, err := laptop.Site(libvirtSite)
+func (f libvirtFlags) logIn(ctx context.Context, c *cobra.Command, laptop client.Config, site libvirt.Site) error {
+	known, err := laptop.Site(site.Name)
 	if err != nil {
 		return err
 	}
-	l := login.Login{Command: c, Config: laptop, Site: site, Replace: true, Machines: f.nodes, Timeout: f.timeout}
-	for _, m := range libvirt.Machines(f.nodes) {
+	l := login.Login{Command: c, Config: laptop, Site: known, Replace: true, Machines: f.nodes, Timeout: f.timeout}
+	for _, m := range site.Machines(f.nodes) {
 		l.Addresses = append(l.Addresses, netip.AddrPortFrom(m.Address, address.DefaultPort).String())
 	}
 	if _, err := l.Pin(ctx); err != nil {
@@ -218,61 +279,32 @@ func (f libvirtFlags) logIn(ctx context.Context, c *cobra.Command, laptop client
 	return l.Connect(ctx)
 }
 
-// completeConfig returns the cloud-config of the machines.
-func (f libvirtFlags) completeConfig(c *cobra.Command, files *libvirtFiles) (_ []byte, _ *config.Config, err error) {
-	name, text := "", []byte("#cloud-config\nk3s:\n  enabled: true\n")
-	if f.config != "" {
-		if name, text, err = cmdutil.ReadConfig(c, f.config); err != nil {
-			return nil, nil, err
-		}
+// saveLogs saves the machines' consoles and a support bundle. It only warns of what it cannot get, which is normal for
+// a broken site.
+func (f libvirtFlags) saveLogs(c *cobra.Command, site libvirt.Site) {
+	dir := f.logs
+	var err error
+	if dir == "" {
+		dir, err = os.MkdirTemp("", "muster-"+site.Name+"-logs-")
+	} else {
+		err = os.MkdirAll(dir, 0o755)
 	}
-	cfg, _, err := config.Parse(name, text, cmdutil.CheckToken) // some warnings do not apply to the complete file
+	if err == nil {
+		err = site.SaveConsoles(context.WithoutCancel(c.Context()), dir)
+	}
 	if err != nil {
-		return nil, nil, cmdutil.WrapInvalid(err)
+		cmdutil.Warnf(c, "cannot save the consoles: %v", err)
+		return
 	}
-	remedy := "The site was created with more nodes; to start again, run " + libvirtDown
-	if files.Nodes <= f.nodes {
-		remedy = "Change --nodes or the configuration"
+	fmt.Fprintf(c.ErrOrStderr(), "Saved the consoles in %s.\n", dir)
+	bundle := filepath.Join(dir, "support.zip")
+	self, err := os.Executable()
+	if err == nil {
+		err = process.Run(c.Context(), self, "--site", site.Name, "support", "--out", bundle)
 	}
-	if files.Token == "" {
-		if files.Defaults, err = libvirt.NewDefaults(f.nodes); err != nil {
-			return nil, nil, err
-		}
-	}
-	key, err := files.client.Key()
 	if err != nil {
-		return nil, nil, err
+		cmdutil.Warnf(c, "cannot save a support bundle: %v", err)
+		return
 	}
-	if text, err = files.Complete(text, cfg, key.ID().String()); err != nil {
-		return nil, nil, cmdutil.UsageError(err)
-	}
-	if cfg, err = cmdutil.ParseConfig(c, "generated configuration", text); err != nil {
-		return nil, nil, err
-	}
-	cmdutil.WarnForMethod(c, cfg, config.ByDiskImage)
-	if err := libvirt.CheckConfig(cfg, f.nodes); err != nil {
-		return nil, nil, cmdutil.UsageError(fmt.Errorf("the site can never form with --nodes %d: %w. %s", f.nodes, err, remedy))
-	}
-	return text, cfg, nil
-}
-
-// plan returns the site for an image, and adapts the disk's options to its machines.
-func (f libvirtFlags) plan(ctx context.Context, o *deploy.DiskOptions) (libvirt.Site, error) {
-	img, err := staging.Open(ctx, o.Image, o.Options)
-	if err != nil {
-		return libvirt.Site{}, err
-	}
-	id := img.Identity()
-	if contract.HasBIOS(id.Platform) { // BIOS boots faster
-		o.Firmware = deploy.FirmwareBIOS
-	}
-	site := libvirt.Site{Platform: id.Platform, CPUs: 2, MemoryMiB: f.memoryMiB}
-	if site.Emulated = f.emulate || !site.HasKVM(ctx); site.Emulated {
-		o.ExtraCmdline = deploy.JoinCmdline(smoketest.EmulatedCmdline, o.ExtraCmdline)
-	}
-	if site.Emulated && runtime.NumCPU() < site.CPUs*f.nodes {
-		site.CPUs = 1 // an emulated CPU spins on a lock while the host has descheduled its holder
-	}
-	site.Content = []string{id.ID, string(o.Config), o.ExtraCmdline}
-	return site, img.Close()
+	fmt.Fprintf(c.ErrOrStderr(), "Saved a support bundle as %s.\n", bundle)
 }

@@ -8,18 +8,16 @@
       <entry name='serial'>{{.Name}}</entry>
     </system>
   </sysinfo>
-{{- if eq .Arch "aarch64"}}
-  {{- /* It boots only with UEFI, and its boot loader is unsigned. */}}
+{{- if or .UEFI (eq .Arch "aarch64")}}
+  {{- /* arm64 has no BIOS. The default image's boot loader is unsigned. */}}
   <os firmware='efi'>
-    <type arch='aarch64' machine='virt'>hvm</type>
     <firmware>
       <feature enabled='no' name='secure-boot'/>
     </firmware>
 {{- else}}
   <os>
-    <type arch='x86_64' machine='q35'>hvm</type>
 {{- end}}
-    <boot dev='hd'/>
+    <type arch='{{.Arch}}' machine='{{if eq .Arch "aarch64"}}virt{{else}}q35{{end}}'>hvm</type>
     <smbios mode='sysinfo'/>
   </os>
   <features>
@@ -43,14 +41,33 @@
   <cpu mode='maximum'/>
 {{- end}}
   <devices>
+{{- range $i, $path := .DiskPaths}}
     <disk type='file' device='disk'>
       <driver name='qemu' type='qcow2'/>
-      <source file='{{html .Disk}}'/>
-      <target dev='vda' bus='virtio'/>
+      <source file='{{html $path}}'/>
+      <target dev='{{diskName $i}}' bus='virtio'/>
+  {{- if eq $i 0}}
+      <boot order='1'/>
+  {{- end}}
     </disk>
+{{- end}}
+{{- if .ISOPath}}
+    <controller type='scsi' model='virtio-scsi'/>
+    <disk type='file' device='cdrom'>
+      <driver name='qemu' type='raw'/>
+      <source file='{{html .ISOPath}}'/>
+      <target dev='sda' bus='scsi'/>
+      <boot order='2'/>
+    </disk>
+{{- end}}
+{{- if .TPM}}
+    <tpm model='{{if eq .Arch "aarch64"}}tpm-tis{{else}}tpm-crb{{end}}'>
+      <backend type='emulator' version='2.0'/>
+    </tpm>
+{{- end}}
     <interface type='network'>
       <mac address='{{.MAC}}'/>
-      <source network='muster'/>
+      <source network='{{.Network}}'/>
       <model type='virtio'/>
     </interface>
     <console type='pty'>

@@ -1,5 +1,5 @@
-// Package libvirt creates and removes a site of virtual machines on the local host, using virsh. Each machine has its
-// own overlay on a shared base disk. The site has its own network and storage pool.
+// Package libvirt creates and removes sites of virtual machines on the local host, using virsh. Each site has its own
+// network and storage pool. A machine boots from an overlay on a disk image, or installs itself from an ISO.
 //
 // Each run starts from the existing resources, so it resumes an interrupted run.
 package libvirt
@@ -7,175 +7,139 @@ package libvirt
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
 )
 
-// diskSize is the minimum of docs/requirements.md. Disks are thin-provisioned.
-const diskSize = "32G"
-
 var (
-	// ErrSiteMismatch means that the existing machines have a different image or configuration.
-	ErrSiteMismatch = errors.New("the existing VMs use a different image, configuration or accelerator")
+	// ErrSiteMismatch means that the existing machines are not what the caller asks for.
+	ErrSiteMismatch = errors.New("the site's VMs already exist")
 	// ErrNameTaken means that a user's resource has a name that the site needs.
 	ErrNameTaken = errors.New("was not created by Muster")
 )
 
-// Site is a site of virtual machines.
+// Site is a site of virtual machines. Exists and Down need only its name.
 type Site struct {
-	// Content identifies all inputs of the base disk. Different content means a different site.
-	Content []string
-	// Platform is the platform of the image and the machines, such as linux/arm64. Down does not need it.
-	Platform string
-	// CPUs and MemoryMiB apply to each new machine.
-	CPUs, MemoryMiB int
-	// Emulated makes new machines run without KVM.
-	Emulated bool
-	// Disk builds the base disk as a raw file.
-	Disk func(ctx context.Context, path string) error
+	// Name is a DNS label. The machines are NAME-1, NAME-2 and so on.
+	Name    string
+	Network Network
+	// Routes are those of the host, which the site's subnet must not overlap.
+	Routes []Route
+	// Source and Hardware apply to each new machine.
+	Source Source
+	Hardware
 
 	Virsh Virsh             // nil means the system's virsh
 	Step  func(name string) // called at the start of each step; may be nil
 }
 
-// HasKVM reports whether libvirt offers KVM for the site's platform.
+// Hardware describes a machine.
+type Hardware struct {
+	CPUs, MemoryMiB int
+	// ExtraDisks are the sizes of empty disks next to the system disk, in bytes.
+	ExtraDisks []int64
+	UEFI, TPM  bool
+	// Emulated means without KVM.
+	Emulated bool
+}
+
+// HasKVM reports whether libvirt offers KVM for the source's platform.
 func (s Site) HasKVM(ctx context.Context) bool {
-	_, err := s.virsh().run(ctx, "", "domcapabilities", "--arch", archOf(s.Platform), "--virttype", "kvm")
+	_, err := s.virsh().run(ctx, "", "domcapabilities", "--arch", archOf(s.Source.Platform), "--virttype", "kvm")
 	return err == nil
 }
 
 // HasBooted reports whether any machine has obtained its address.
 func (s Site) HasBooted(ctx context.Context) (bool, error) {
-	leases, err := s.virsh().run(ctx, "", "net-dhcp-leases", network.Name)
+	leases, err := s.virsh().run(ctx, "", "net-dhcp-leases", s.network().Name)
 	return leases != "", err
 }
 
-// Up creates and starts the given number of machines, skipping work that is already done. Additional machines are left
-// alone.
+// Exists reports whether the site has a machine.
+func (s Site) Exists(ctx context.Context) (bool, error) {
+	inv, err := s.virsh().inventory(ctx)
+	return s.hasMachines(inv), err
+}
+
+func (s Site) hasMachines(inv inventory) bool {
+	return slices.ContainsFunc(s.Machines(MaxMachines), func(m Machine) bool { return inv.has(m.resource) })
+}
+
+// Up creates those of the first nodes machines that do not exist, and starts all of them. Further machines are left
+// alone. If it has nothing to create and no machine comes from the source, it returns [ErrSiteMismatch], because the
+// caller would mistake the site for a test of that source.
 func (s Site) Up(ctx context.Context, nodes int) error {
-	v := s.virsh()
-	inv, err := v.inventory(ctx)
+	inv, err := s.virsh().inventory(ctx)
 	if err != nil {
 		return err
 	}
-	err = cmp.Or(inv.checkName(pool), inv.checkName(network))
-	for _, m := range Machines(nodes) {
+	err = cmp.Or(inv.checkName(s.pool()), inv.checkName(s.network()))
+	isComplete := true
+	for _, m := range s.Machines(nodes) {
 		err = cmp.Or(err, inv.checkName(m.resource))
+		isComplete = isComplete && inv.has(m.resource)
 	}
 	if err != nil {
 		return err
 	}
-	if !inv.has(pool) {
-		s.step("create the storage pool")
-		if err := v.define(ctx, "pool-define", poolXML()); err != nil {
-			return err
-		}
-	}
-	stored, err := v.openPool(ctx, inv)
+	stored, err := s.openPool(ctx, inv)
 	if err != nil {
 		return err
 	}
-	base, err := s.ensureBaseVolume(ctx, stored)
-	if err != nil {
+	hasSource := stored.isUsed(s.Source.volume())
+	if isComplete && !hasSource {
+		return fmt.Errorf("%w, with another source or accelerator (only further --nodes would get this one)", ErrSiteMismatch)
+	}
+	// The network comes before the slow upload, so that a concurrent run for another site sees its subnet as taken.
+	if err := s.ensureNetwork(ctx, inv); err != nil {
 		return err
 	}
-	if !inv.has(network) {
-		s.step("create the network")
-		if err := v.define(ctx, "net-define", networkXML()); err != nil {
+	if !hasSource {
+		if err := s.uploadSource(ctx, stored); err != nil {
 			return err
 		}
 	}
-	if !inv.isActive(network) {
-		if _, err := v.run(ctx, "", "net-start", network.Name); err != nil {
-			return err
+	for _, m := range s.Machines(nodes) {
+		if inv.isActive(m.resource) {
+			continue
 		}
-	}
-	for _, m := range Machines(nodes) {
-		if err := s.ensureMachine(ctx, inv, stored, m, base); err != nil {
+		s.step("start " + m.Name)
+		if !inv.has(m.resource) {
+			if err := s.defineMachine(ctx, stored, m); err != nil {
+				return err
+			}
+		}
+		if _, err := s.virsh().run(ctx, "", "start", m.UUID); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// ensureMachine creates and starts a machine if necessary.
-func (s Site) ensureMachine(ctx context.Context, inv inventory, stored volumes, m Machine, base string) (err error) {
-	if inv.isActive(m.resource) {
-		return nil
+func (s Site) defineMachine(ctx context.Context, stored volumes, m Machine) (err error) {
+	d := domain{Machine: m, Hardware: s.Hardware, Arch: archOf(s.Source.Platform), Network: s.network().Name}
+	if d.DiskPaths, err = s.ensureDisks(ctx, stored, m); err != nil {
+		return err
 	}
-	v, disk := s.virsh(), m.Name+".qcow2"
-	s.step("start " + m.Name)
-	if !slices.Contains(stored.disks, disk) {
-		if _, err := v.run(ctx, "", "vol-create-as", pool.Name, disk, diskSize, "--allocation", "0", "--format", "qcow2",
-			"--backing-vol", base, "--backing-vol-format", "raw"); err != nil {
+	if s.Source.IsISO {
+		if d.ISOPath, err = s.volumePath(ctx, s.Source.volume()); err != nil {
 			return err
 		}
 	}
-	if !inv.has(m.resource) {
-		d := domain{Machine: m, Arch: archOf(s.Platform), CPUs: s.CPUs, MemoryMiB: s.MemoryMiB, Emulated: s.Emulated}
-		// Refer to the disk by path. With a pool and volume reference, AppArmor denies access to it.
-		if d.Disk, err = v.run(ctx, "", "vol-path", "--pool", pool.Name, disk); err != nil {
-			return err
-		}
-		if err := v.define(ctx, "define", d.xml()); err != nil {
-			return err
-		}
-	}
-	_, err = v.run(ctx, "", "start", m.UUID)
-	return err
-}
-
-// ensureBaseVolume returns the name of the base volume. It recreates the volume unless an overlay uses it, because an
-// earlier upload may have been interrupted.
-func (s Site) ensureBaseVolume(ctx context.Context, stored volumes) (string, error) {
-	sum := sha256.New()
-	for _, part := range s.Content {
-		fmt.Fprintf(sum, "%d %s", len(part), part)
-	}
-	name := "muster-" + hex.EncodeToString(sum.Sum(nil))[:12] + ".raw"
-	switch {
-	case len(stored.disks) > 0 && !slices.Contains(stored.bases, name):
-		return "", ErrSiteMismatch
-	case len(stored.disks) > 0:
-		return name, nil
-	}
-	dir, err := os.MkdirTemp("", "muster-libvirt-")
-	if err != nil {
-		return "", fmt.Errorf("create a temporary directory for the disk: %w", err)
-	}
-	defer os.RemoveAll(dir) // best effort: it is in the temporary directory
-	file := filepath.Join(dir, "disk.raw")
-	if err := s.Disk(ctx, file); err != nil {
-		return "", err
-	}
-	info, err := os.Stat(file)
-	if err != nil {
-		return "", err
-	}
-	s.step("upload the disk to libvirt")
-	size := strconv.FormatInt(info.Size(), 10)
-	commands := append(deleteCommands(stored.bases),
-		[]string{"vol-create-as", pool.Name, name, size, "--allocation", "0", "--format", "raw"},
-		[]string{"vol-upload", "--pool", pool.Name, "--sparse", name, file})
-	return name, s.virsh().runAll(ctx, commands)
+	return s.virsh().define(ctx, "define", d.xml())
 }
 
 // Down removes the resources that Up created, including all data on the machines' disks, and nothing else. It keeps the
 // pool if a user has added volumes to it.
 func (s Site) Down(ctx context.Context) error {
-	v := s.virsh()
+	v, pool := s.virsh(), s.pool()
 	inv, err := v.inventory(ctx)
 	if err != nil {
 		return err
 	}
 	var commands [][]string
-	for _, m := range Machines(MaxMachines) {
+	for _, m := range s.Machines(MaxMachines) {
 		if inv.isActive(m.resource) {
 			commands = append(commands, []string{"destroy", m.UUID})
 		}
@@ -183,30 +147,17 @@ func (s Site) Down(ctx context.Context) error {
 			commands = append(commands, []string{"undefine", m.UUID, "--managed-save", "--snapshots-metadata", "--nvram"})
 		}
 	}
-	if inv.isActive(network) {
-		commands = append(commands, []string{"net-destroy", network.Name})
-	}
-	if inv.has(network) {
-		commands = append(commands, []string{"net-undefine", network.Name})
-	}
-	if err := v.runAll(ctx, commands); err != nil || !inv.has(pool) {
+	if err := v.runAll(ctx, append(commands, s.removeNetworkCommands(inv)...)); err != nil || !inv.has(pool) {
 		return err
 	}
-	stored, err := v.openPool(ctx, inv)
+	stored, err := s.openPool(ctx, inv)
 	if err != nil {
 		return err
 	}
-	if err := v.runAll(ctx, deleteCommands(slices.Concat(stored.disks, stored.bases))); err != nil || len(stored.others) > 0 {
+	if err := v.runAll(ctx, s.deleteCommands(slices.Concat(stored.disks, stored.sources))); err != nil || len(stored.others) > 0 {
 		return err
 	}
 	return v.runAll(ctx, [][]string{{"pool-destroy", pool.Name}, {"pool-delete", pool.Name}, {"pool-undefine", pool.Name}})
-}
-
-func deleteCommands(volumes []string) (commands [][]string) {
-	for _, name := range volumes {
-		commands = append(commands, []string{"vol-delete", "--pool", pool.Name, name})
-	}
-	return commands
 }
 
 func (s Site) virsh() Virsh {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,7 +19,7 @@ import (
 
 // fakeHypervisor implements the parts of libvirt that Site uses. Like libvirt, it rejects repeated operations.
 type fakeHypervisor struct {
-	// objects holds definitions by kind and name, as in "volume x" and "domain x". "active domain x" is a running one.
+	// objects holds definitions by kind and name, as in "volume POOL/x" and "domain x". "active domain x" is a running one.
 	objects map[string]string
 	noKVM   bool
 	calls   int
@@ -29,7 +30,7 @@ type fakeHypervisor struct {
 // newFakeHypervisor returns a hypervisor with unrelated resources whose names resemble Muster's.
 func newFakeHypervisor() *fakeHypervisor {
 	return &fakeHypervisor{objects: map[string]string{
-		"domain muster-n7": "<uuid>1</uuid>", "active domain muster-n7": "",
+		"domain lab-7": "<uuid>1</uuid>", "active domain lab-7": "",
 		"network default": "<uuid>2</uuid>", "active network default": "",
 		"pool default": "<uuid>3</uuid>", "active pool default": "",
 	}}
@@ -70,8 +71,12 @@ func (h *fakeHypervisor) do(stdin string, args []string) (string, error) {
 			kind, command = name, rest
 		}
 	}
-	if _, active := h.objects["active pool muster"]; strings.HasPrefix(command, "vol-") && !active {
-		return "", errors.New("the pool is not active")
+	if strings.HasPrefix(command, "vol-") {
+		args = slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return arg == "--pool" || arg == "--sparse" })
+		if _, active := h.objects["active pool "+args[1]]; !active {
+			return "", errors.New("the pool is not active")
+		}
+		kind = "volume " + args[1] + "/"
 	}
 	switch command {
 	case "list":
@@ -86,23 +91,24 @@ func (h *fakeHypervisor) do(stdin string, args []string) (string, error) {
 		}
 		return strings.Join(names, "\n"), nil
 	case "vol-list":
-		return h.list("volume ", "   /images/x"), nil
+		return h.list(kind, "   /images/x"), nil
 	case "domcapabilities":
 		if h.noKVM {
 			return "", errors.New("KVM is not supported by '/usr/bin/qemu-system-x86_64' on this host")
 		}
 		return "<domainCapabilities>", nil
 	case "vol-create-as":
-		return "", h.add("volume "+args[2], strings.Join(args[3:], " "))
+		return "", h.add(kind+args[2], strings.Join(args[3:], " "))
 	case "vol-upload":
-		name := "volume " + args[4]
-		text, err := os.ReadFile(args[5])
-		h.objects[name] += " " + string(text)
+		text, err := os.ReadFile(args[3])
+		h.objects[kind+args[2]] += " " + string(text)
 		return "", err
+	case "vol-info":
+		return "Name: " + args[2] + "\nCapacity:       " + strings.Fields(h.objects[kind+args[2]])[0] + " bytes\n", nil
 	case "vol-path":
-		return "/images/" + args[3] + "\n\n", nil
+		return "/images/" + args[2] + "\n\n", nil
 	case "vol-delete":
-		return "", h.remove("volume " + args[3])
+		return "", h.remove(kind + args[2])
 	case "define":
 		return "", h.add(kind+element("name", stdin), stdin)
 	case "start":
@@ -143,11 +149,14 @@ func (h *fakeHypervisor) remove(object string) error {
 	return nil
 }
 
-// site returns a Site on h whose base disk contains content.
+var testNetwork = Network{Subnet: netip.MustParsePrefix("192.168.177.0/24"), VIP: netip.MustParseAddr("192.168.177.200")}
+
+// site returns the Site "lab" on h, whose source contains content.
 func (h *fakeHypervisor) site(content string) Site {
+	write := func(_ context.Context, path string) error { return os.WriteFile(path, []byte(content), 0o600) }
 	return Site{
-		Content: []string{content}, CPUs: 2, Virsh: h.virsh,
-		Disk: func(_ context.Context, path string) error { return os.WriteFile(path, []byte(content), 0o600) },
+		Name: "lab", Network: testNetwork, Source: Source{Content: []string{content}, Write: write},
+		Hardware: Hardware{CPUs: 2, MemoryMiB: 4096}, Virsh: h.virsh,
 	}
 }
 
@@ -155,9 +164,9 @@ func TestLibvirt_CreatesAndRemovesSite(t *testing.T) {
 	h, before := newFakeHypervisor(), newFakeHypervisor()
 	err := h.site("v1").Up(t.Context(), 2)
 	require.NoError(t, err)
-	require.Equal(t, " muster-n1\n muster-n2\n muster-n7\n", h.list("active domain ", ""))
-	require.Equal(t, " default\n muster\n", h.list("active network ", ""))
-	require.Contains(t, h.objects["domain muster-n2"], "<source file='/images/muster-n2.qcow2'/>")
+	require.Equal(t, " lab-1\n lab-2\n lab-7\n", h.list("active domain ", ""))
+	require.Equal(t, " default\n muster-lab\n", h.list("active network ", ""))
+	require.Contains(t, h.objects["domain lab-2"], "-lab-2-vda.qcow2'/>")
 	up := maps.Clone(h.objects)
 
 	err = h.site("v1").Up(t.Context(), 2)
@@ -167,11 +176,11 @@ func TestLibvirt_CreatesAndRemovesSite(t *testing.T) {
 	require.ErrorIs(t, err, ErrSiteMismatch)
 	require.Equal(t, up, h.objects)
 
-	require.NoError(t, h.remove("active domain muster-n2")) // the user powered it off
+	require.NoError(t, h.remove("active domain lab-2")) // the user powered it off
 	err = h.site("v1").Up(t.Context(), 3)
 	require.NoError(t, err)
-	require.Contains(t, h.objects, "active domain muster-n2")
-	require.Contains(t, h.objects, "active domain muster-n3", "a site can grow")
+	require.Contains(t, h.objects, "active domain lab-2")
+	require.Contains(t, h.objects, "active domain lab-3", "a site can grow")
 
 	require.NoError(t, h.site("").Down(t.Context()))
 	require.Equal(t, before.objects, h.objects, "unrelated objects are kept")
@@ -201,7 +210,7 @@ func TestLibvirt_ResumesInterruptedRun(t *testing.T) {
 }
 
 func TestLibvirt_LeavesResourcesOfTheSameNameAlone(t *testing.T) {
-	for _, object := range []string{"domain muster-n2", "network muster", "pool muster"} {
+	for _, object := range []string{"domain lab-2", "network muster-lab", "pool muster-lab"} {
 		h := newFakeHypervisor()
 		h.objects[object] = "<uuid>4</uuid>"
 		h.objects["active "+object] = ""
@@ -216,10 +225,10 @@ func TestLibvirt_LeavesResourcesOfTheSameNameAlone(t *testing.T) {
 func TestLibvirt_KeepsPoolWithOtherVolumes(t *testing.T) {
 	h := newFakeHypervisor()
 	require.NoError(t, h.site("v1").Up(t.Context(), 1))
-	h.objects["volume data.qcow2"] = ""
+	h.objects["volume muster-lab/data.qcow2"] = ""
 	require.NoError(t, h.site("").Down(t.Context()))
-	require.Equal(t, " data.qcow2\n", h.list("volume ", ""))
-	require.Contains(t, h.objects, "active pool muster")
+	require.Equal(t, " data.qcow2\n", h.list("volume muster-lab/", ""))
+	require.Contains(t, h.objects, "active pool muster-lab")
 }
 
 func TestLibvirt_AddsHintsToErrors(t *testing.T) {
@@ -230,7 +239,7 @@ func TestLibvirt_AddsHintsToErrors(t *testing.T) {
 		"unsupported configuration: No emulator found for arch 'aarch64'":            "qemu-system-arm",
 		"operation failed: Unable to find any firmware to satisfy 'efi'":             "qemu-efi-aarch64",
 	} {
-		site := Site{Virsh: func(context.Context, string, ...string) (string, error) {
+		site := Site{Name: "lab", Virsh: func(context.Context, string, ...string) (string, error) {
 			return "", errors.New(stderr)
 		}}
 		err := site.Up(t.Context(), 1)
@@ -241,14 +250,91 @@ func TestLibvirt_AddsHintsToErrors(t *testing.T) {
 	require.ErrorContains(t, Site{}.Down(t.Context()), "apt-get install libvirt-daemon-system")
 }
 
+func TestLibvirt_KeepsSitesApart(t *testing.T) {
+	h := newFakeHypervisor()
+	first, second := h.site("v1"), h.site("v1")
+	second.Name = "lab-1"
+	require.NoError(t, first.Up(t.Context(), 2))
+	alone := maps.Clone(h.objects)
+	exists, err := second.Exists(t.Context())
+	require.NoError(t, err)
+	require.False(t, exists)
+
+	require.NoError(t, second.Up(t.Context(), 2))
+	require.NotEqual(t, first.bridge(), second.bridge())
+	require.Contains(t, h.objects["domain lab-1-2"], "<source network='muster-lab-1'/>")
+	require.NoError(t, Site{Name: second.Name, Virsh: h.virsh}.Down(t.Context()))
+	require.Equal(t, alone, h.objects)
+}
+
+func TestLibvirt_AddsMachinesFromAnotherSource(t *testing.T) {
+	h := newFakeHypervisor()
+	disk, iso := h.site("disk"), h.site("iso")
+	iso.Source.IsISO = true
+	iso.ExtraDisks = []int64{5 << 30}
+	require.NoError(t, disk.Up(t.Context(), 2))
+	require.ErrorIs(t, iso.Up(t.Context(), 2), ErrSiteMismatch, "no machine would come from the ISO")
+	require.NoError(t, iso.Up(t.Context(), 3))
+
+	volume := func(name string) string { return h.objects["volume muster-lab/"+name] }
+	machines := disk.Machines(3)
+	require.Contains(t, volume(disk.Source.diskVolume(machines[1], 0)), "--backing-vol "+disk.Source.volume())
+	require.Contains(t, volume(disk.Source.volume()), "disk")
+	require.NotContains(t, h.objects["domain lab-2"], "cdrom")
+	require.Equal(t, "34359738368 --allocation 0 --format qcow2", volume(iso.Source.diskVolume(machines[2], 0)))
+	require.Equal(t, "5368709120 --allocation 0 --format qcow2", volume(iso.Source.diskVolume(machines[2], 1)))
+	require.Contains(t, h.objects["domain lab-3"], "<source file='/images/"+iso.Source.volume()+"'/>")
+
+	up := maps.Clone(h.objects)
+	for _, site := range []Site{disk, iso} {
+		require.NoError(t, h.remove("active domain lab-1"))
+		require.NoError(t, site.Up(t.Context(), 3))
+		require.Equal(t, up, h.objects)
+	}
+	require.NoError(t, disk.Down(t.Context()))
+	require.Equal(t, newFakeHypervisor().objects, h.objects)
+}
+
+func TestLibvirt_SystemDiskFitsLargeDiskImage(t *testing.T) {
+	h := newFakeHypervisor()
+	site := h.site("v1")
+	require.NoError(t, site.Up(t.Context(), 1))
+	h.objects["volume muster-lab/"+site.Source.volume()] = "68719476736"
+	require.NoError(t, site.Up(t.Context(), 2))
+	require.Contains(t, h.objects["volume muster-lab/"+site.Source.diskVolume(site.Machines(2)[1], 0)], "68719476736 ")
+}
+
+func TestLibvirt_ReplacesNetworkWithoutMachines(t *testing.T) {
+	h := newFakeHypervisor()
+	site := h.site("v1")
+	site.Source.Write = func(context.Context, string) error { return errInterrupted }
+	require.ErrorIs(t, site.Up(t.Context(), 1), errInterrupted)
+
+	site = h.site("v1")
+	var err error
+	site.Network, err = site.ChooseNetwork(netip.MustParseAddr("10.1.2.3"))
+	require.NoError(t, err)
+	require.NoError(t, site.Up(t.Context(), 1))
+	require.Contains(t, h.objects["network muster-lab"], "<ip address='10.1.2.1'")
+}
+
 func TestLibvirt_DefinitionsAreValid(t *testing.T) {
-	requireValid(t, "network", networkXML())
-	requireValid(t, "storagepool", poolXML())
-	for _, emulated := range []bool{false, true} {
-		d := domain{Machine: Machines(1)[0], Arch: "x86_64", Disk: "/a&b", CPUs: 2, MemoryMiB: 4096, Emulated: emulated}
-		requireValid(t, "domain", d.xml())
-		require.Contains(t, d.xml(), "/a&amp;b")
-		require.Equal(t, emulated, strings.Contains(d.xml(), "<domain type='qemu'"))
+	site := newFakeHypervisor().site("v1")
+	requireValid(t, "network", site.networkXML())
+	requireValid(t, "storagepool", site.poolXML())
+	for _, arch := range []string{"x86_64", "aarch64"} {
+		for _, on := range []bool{false, true} {
+			d := domain{
+				Machine: site.Machines(1)[0], Hardware: Hardware{CPUs: 2, MemoryMiB: 4096, Emulated: on, UEFI: on, TPM: on},
+				Arch: arch, Network: "net", DiskPaths: []string{"/a&b", "/data"}, ISOPath: "/iso",
+			}
+			requireValid(t, "domain", d.xml())
+			require.Contains(t, d.xml(), "/a&amp;b")
+			require.Contains(t, d.xml(), "dev='vdb'")
+			require.Equal(t, on, strings.Contains(d.xml(), "<domain type='qemu'"))
+			require.Equal(t, on, strings.Contains(d.xml(), "<tpm "))
+			require.Equal(t, on || arch == "aarch64", strings.Contains(d.xml(), "firmware='efi'"))
+		}
 	}
 }
 
@@ -270,11 +356,11 @@ func TestLibvirt_UsesImageArchitecture(t *testing.T) {
 		h := newFakeHypervisor()
 		h.noKVM = noKVM
 		site := h.site("v1")
-		site.Platform = "linux/arm64"
+		site.Source.Platform = "linux/arm64"
 		site.Emulated = !site.HasKVM(t.Context())
 		err := site.Up(t.Context(), 1)
 		require.NoError(t, err)
-		machine := h.objects["domain muster-n1"]
+		machine := h.objects["domain lab-1"]
 		require.Contains(t, machine, "<type arch='aarch64' machine='virt'>")
 		require.Contains(t, machine, "<os firmware='efi'>")
 		require.Equal(t, noKVM, strings.Contains(machine, "cortex-a72"))
@@ -285,7 +371,7 @@ func TestLibvirt_UsesImageArchitecture(t *testing.T) {
 func TestLibvirt_AddsNoHintForOtherCauses(t *testing.T) {
 	t.Setenv("LIBVIRT_DEFAULT_URI", "qemu+ssh://host/system")
 	for _, stderr := range []string{
-		"Could not open '/var/lib/libvirt/images/muster-n1.qcow2': Permission denied",
+		"Could not open '/var/lib/libvirt/images/lab-1.qcow2': Permission denied",
 		"Cannot recv data: ops@host: Permission denied (publickey).",
 	} {
 		virsh := Virsh(func(context.Context, string, ...string) (string, error) { return "", errors.New(stderr) })

@@ -2,6 +2,6 @@
   <name>{{.Name}}</name>
   <uuid>{{.UUID}}</uuid>
   <target>
-    <path>/var/lib/libvirt/images/muster</path>
+    <path>/var/lib/libvirt/images/{{.Name}}</path>
   </target>
 </pool>

@@ -9,7 +9,6 @@ import (
 	"net/url"
 	"os"
 	"os/exec"
-	"regexp"
 	"slices"
 	"strings"
 )
@@ -44,9 +43,10 @@ var hints = []struct{ match, text string }{
 	{"sock': No such file", "libvirt is not running; start it with `systemctl start libvirtd`"},
 	{"sock': Connection refused", "libvirt is not running; start it with `systemctl start libvirtd`"},
 	{"arch 'aarch64'", "install QEMU for arm64 (qemu-system-arm and qemu-efi-aarch64 on Debian and Ubuntu)"},
-	{"Unable to find any firmware", "install UEFI firmware for arm64 VMs (qemu-efi-aarch64 on Debian and Ubuntu)"},
+	{"Unable to find any firmware", "install UEFI firmware (ovmf, or qemu-efi-aarch64 for arm64, on Debian and Ubuntu)"},
+	{"swtpm", "--tpm needs swtpm and swtpm-tools"},
+	{"TPM version", "--tpm needs swtpm and swtpm-tools"},
 	{"emulator", "install QEMU (qemu-system-x86 on Debian and Ubuntu)"},
-	{"Network is already in use", "another network on this host uses 192.168.177.0/24; remove it first"},
 }
 
 // run runs a command and adds a hint to known errors.
@@ -115,35 +115,4 @@ func (v Virsh) inventory(ctx context.Context) (inv inventory, err error) {
 		inv.active = append(inv.active, list(kind.command, "--uuid")...)
 	}
 	return inv, err
-}
-
-// volumes lists the pool's contents: the machines' overlays, base disks, and whatever a user has added.
-type volumes struct{ disks, bases, others []string }
-
-var (
-	diskNameRE = regexp.MustCompile(`^muster-n[0-9]+\.qcow2$`)
-	baseNameRE = regexp.MustCompile(`^muster-[0-9a-f]{12}\.raw$`)
-)
-
-// openPool starts the pool if necessary, and lists its volumes. The pool must be defined.
-func (v Virsh) openPool(ctx context.Context, inv inventory) (all volumes, err error) {
-	command := []string{"pool-start", pool.Name, "--build"}
-	if inv.isActive(pool) {
-		command = []string{"pool-refresh", pool.Name}
-	}
-	if _, err := v.run(ctx, "", command...); err != nil {
-		return all, err
-	}
-	out, err := v.run(ctx, "", "vol-list", pool.Name)
-	for line := range strings.Lines(out) {
-		switch name, _, _ := strings.Cut(strings.TrimSpace(line), " "); { // the path follows
-		case diskNameRE.MatchString(name):
-			all.disks = append(all.disks, name)
-		case baseNameRE.MatchString(name):
-			all.bases = append(all.bases, name)
-		default:
-			all.others = append(all.others, name)
-		}
-	}
-	return all, err
 }

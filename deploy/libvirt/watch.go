@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"time"
@@ -36,7 +38,7 @@ func (s Site) WhileRunning(ctx context.Context, nodes int, wait func(context.Con
 func (s Site) watch(ctx context.Context, nodes int) error {
 	for {
 		running, err := s.virsh().run(ctx, "", "list", "--uuid")
-		for _, m := range Machines(nodes) {
+		for _, m := range s.Machines(nodes) {
 			if err == nil && !strings.Contains(running, m.UUID) {
 				return fmt.Errorf("%s %w; see %s%s.log. Repeat the command to start it again", m.Name, ErrStopped, logDir, m.Name)
 			}
@@ -45,4 +47,20 @@ func (s Site) watch(ctx context.Context, nodes int) error {
 			return err
 		}
 	}
+}
+
+// SaveConsoles copies the console log of each machine that exists into dir.
+func (s Site) SaveConsoles(ctx context.Context, dir string) error {
+	inv, err := s.virsh().inventory(ctx)
+	for _, m := range s.Machines(MaxMachines) {
+		if !inv.has(m.resource) {
+			continue
+		}
+		text, copyErr := os.ReadFile(m.ConsoleLog())
+		if copyErr == nil {
+			copyErr = os.WriteFile(filepath.Join(dir, filepath.Base(m.ConsoleLog())), text, 0o600)
+		}
+		err = errors.Join(err, copyErr)
+	}
+	return err
 }

@@ -19,8 +19,8 @@ func TestWhileRunning_EndsWaitOnlyIfMachineStops(t *testing.T) {
 		"the wait succeeds":      {},
 		"the wait fails":         {waitErr: errInterrupted, want: errInterrupted},
 		"libvirtd restarts":      {virshErr: errInterrupted},
-		"a machine stops":        {stopped: "muster-n2", want: ErrStopped},
-		"an unrelated one stops": {stopped: "muster-n7"},
+		"a machine stops":        {stopped: "lab-2", want: ErrStopped},
+		"an unrelated one stops": {stopped: "lab-7"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -44,7 +44,7 @@ func TestWhileRunning_EndsWaitOnlyIfMachineStops(t *testing.T) {
 					return c.waitErr
 				})
 				require.ErrorIs(t, err, c.want)
-				require.Equal(t, c.stopped == "muster-n2", time.Since(start) < time.Hour, "whether the wait was cancelled")
+				require.Equal(t, c.stopped == "lab-2", time.Since(start) < time.Hour, "whether the wait was cancelled")
 			})
 		})
 	}

@@ -128,21 +128,21 @@ func (h *libvirtHost) deployCommand(image, config string, flags ...string) []str
 	h.t.Helper()
 	file := filepath.Join(h.dir, "site.yaml")
 	require.NoError(h.t, os.WriteFile(file, []byte("#cloud-config\n"+config), 0o600))
-	return append([]string{h.binary, "deploy", "libvirt", image, "--config", file}, flags...)
+	return append([]string{h.binary, "deploy", "libvirt", image, "--config", file, "--logs", h.logs}, flags...)
 }
 
 // removeSite checks that --down leaves nothing of the site, and keeps a user's machine with a similar name.
 func (h *libvirtHost) removeSite() {
 	h.t.Helper()
-	const other = `<domain type='qemu'><name>muster-n9</name><memory>65536</memory><os><type>hvm</type></os></domain>`
+	const other = `<domain type='qemu'><name>libvirt-9</name><memory>65536</memory><os><type>hvm</type></os></domain>`
 	file := filepath.Join(h.dir, "other.xml")
 	require.NoError(h.t, os.WriteFile(file, []byte(other), 0o600))
 	h.virsh("define", file)
 	h.follow(h.binary, "deploy", "libvirt", "--down", "--yes")
-	assert.Equal(h.t, "muster-n9", h.virsh("list", "--all", "--name"))
+	assert.Equal(h.t, "libvirt-9", h.virsh("list", "--all", "--name"))
 	assert.Empty(h.t, h.virsh("net-list", "--all", "--name"))
 	assert.Empty(h.t, h.virsh("pool-list", "--all", "--name"))
-	assert.NoDirExists(h.t, filepath.Join(h.dir, "libvirt/images/muster"))
+	assert.NoDirExists(h.t, filepath.Join(h.dir, "libvirt/images/muster-libvirt"))
 	assert.Empty(h.t, runCommand(h.t, "find", filepath.Join(h.dir, "muster"), "-name", "libvirt*"))
 }
 

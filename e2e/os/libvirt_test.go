@@ -119,8 +119,8 @@ func newLibvirtSite(t *testing.T, masters int, hasKubernetes bool) *libvirtSite 
 	system := systemFor(hasKubernetes)
 	image := pushImage(t, loadImage(t, system.image(t).layout), system.name+":v1", "v1")
 	s := &libvirtSite{
-		libvirtHost: startLibvirtHost(t), machines: libvirt.Machines(masters), hasKubernetes: hasKubernetes,
-		key: bundletest.NewKey(t), version: image.version,
+		libvirtHost: startLibvirtHost(t), machines: libvirt.Site{Name: "libvirt"}.Machines(masters),
+		hasKubernetes: hasKubernetes, key: bundletest.NewKey(t), version: image.version,
 	}
 	image.sign(t, s.key)
 	config := fmt.Sprintf("cosign-key: %q\nupgrade: {allow-insecure-registries: true, soak: 5s}\n", s.key.Public)
@@ -157,6 +157,7 @@ func (s *libvirtSite) loseBootingMachine() {
 	s.t.Log(output.String())
 	require.Error(s.t, err)
 	require.Contains(s.t, output.String(), name+" "+libvirt.ErrStopped.Error())
+	require.FileExists(s.t, filepath.Join(s.logs, name+"-console.log"))
 }
 
 func (s *libvirtSite) create() {
@@ -172,6 +173,7 @@ func (s *libvirtSite) requireMasters() (nodes []api.Node) {
 		assert.True(s.t, n.Role.IsMaster(), n.Hostname)
 		assert.Equal(s.t, s.version, n.ImageVersion, n.Hostname)
 		assert.Equal(s.t, "active", n.Slot, n.Hostname)
+		assert.Equal(s.t, api.VerdictGood, n.Verdict, n.Hostname)
 	}
 	if s.hasKubernetes {
 		assert.Len(s.t, s.kubectl("get", "nodes", "-l", "node-role.kubernetes.io/control-plane", "-o", "name"), len(nodes))
