@@ -128,8 +128,11 @@ func (m *Medium) readOEM(dir string) error {
 // checkOnlyFiles returns [ErrNotAMedium] if the tree at dir has anything but directories and the named regular files.
 func checkOnlyFiles(dir string, names ...string) error {
 	return fs.WalkDir(os.DirFS(dir), ".", func(name string, e fs.DirEntry, err error) error {
-		if err != nil || e.IsDir() || (e.Type().IsRegular() && slices.Contains(names, name)) {
+		if err != nil || e.IsDir() {
 			return err
+		}
+		if e.Type().IsRegular() && slices.Contains(names, name) {
+			return nil
 		}
 		return fmt.Errorf("%w: it has the additional file %q", ErrNotAMedium, name)
 	})

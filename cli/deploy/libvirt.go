@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -181,10 +179,12 @@ func (f libvirtFlags) run(c *cobra.Command, reference string) error {
 	if site.Routes, err = libvirt.HostRoutes(); err != nil {
 		return err
 	}
-	exists, err := site.Exists(c.Context())
+	size, err := site.Size(c.Context())
 	if err != nil {
 		return err
 	}
+	f.nodes = max(f.nodes, size) // the site is healthy only with all its machines
+	exists := size > 0
 	if exists {
 		err = f.checkSameConfig(files, given)
 	} else {
@@ -215,13 +215,18 @@ func (f libvirtFlags) run(c *cobra.Command, reference string) error {
 	if err := site.Up(c.Context(), f.nodes); err != nil {
 		return err
 	}
+	return f.await(c, meter, site, files, libvirt.MinMachines(cfg))
+}
+
+// await waits until the site is healthy or, with fewer than minMachines, has booted. It reports the result.
+func (f libvirtFlags) await(c *cobra.Command, meter *cmdutil.Meter, site libvirt.Site, files *libvirtFiles, minMachines int) error {
 	if site.Emulated && !f.hardware.Emulated {
 		meter.Warn("KVM is unavailable for the image's architecture, so the machines are emulated. " +
 			"Booting takes minutes, and Kubernetes may never become ready")
 	}
 	meter.Report("wait for the machines to boot", 0, 0)
-	canForm := f.nodes >= libvirt.MinMachines(cfg)
-	err = site.WhileRunning(c.Context(), f.nodes, func(running context.Context) error {
+	canForm := f.nodes >= minMachines
+	err := site.WhileRunning(c.Context(), f.nodes, func(running context.Context) error {
 		if err := f.waitForBoot(running, site); err != nil || !canForm {
 			return err
 		}
@@ -237,7 +242,7 @@ func (f libvirtFlags) run(c *cobra.Command, reference string) error {
 		return err
 	case !canForm:
 		return cmdutil.Printf(c, "The site has not formed, because its configuration requires %d machines. "+
-			"Repeat the command with --nodes %[1]d, and this or another SOURCE.\n", libvirt.MinMachines(cfg))
+			"Repeat the command with --nodes %[1]d, and this or another SOURCE.\n", minMachines)
 	}
 	return cmdutil.Printf(c, "The site is healthy. Its configuration is in %s.\n", files.path(libvirtConfigFile))
 }
@@ -277,34 +282,4 @@ func (f libvirtFlags) logIn(ctx context.Context, c *cobra.Command, laptop client
 		return err
 	}
 	return l.Connect(ctx)
-}
-
-// saveLogs saves the machines' consoles and a support bundle. It only warns of what it cannot get, which is normal for
-// a broken site.
-func (f libvirtFlags) saveLogs(c *cobra.Command, site libvirt.Site) {
-	dir := f.logs
-	var err error
-	if dir == "" {
-		dir, err = os.MkdirTemp("", "muster-"+site.Name+"-logs-")
-	} else {
-		err = os.MkdirAll(dir, 0o755)
-	}
-	if err == nil {
-		err = site.SaveConsoles(context.WithoutCancel(c.Context()), dir)
-	}
-	if err != nil {
-		cmdutil.Warnf(c, "cannot save the consoles: %v", err)
-		return
-	}
-	fmt.Fprintf(c.ErrOrStderr(), "Saved the consoles in %s.\n", dir)
-	bundle := filepath.Join(dir, "support.zip")
-	self, err := os.Executable()
-	if err == nil {
-		err = process.Run(c.Context(), self, "--site", site.Name, "support", "--out", bundle)
-	}
-	if err != nil {
-		cmdutil.Warnf(c, "cannot save a support bundle: %v", err)
-		return
-	}
-	fmt.Fprintf(c.ErrOrStderr(), "Saved a support bundle as %s.\n", bundle)
 }

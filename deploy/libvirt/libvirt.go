@@ -19,7 +19,7 @@ var (
 	ErrNameTaken = errors.New("was not created by Muster")
 )
 
-// Site is a site of virtual machines. Exists and Down need only its name.
+// Site is a site of virtual machines. Size and Down need only its name.
 type Site struct {
 	// Name is a DNS label. The machines are NAME-1, NAME-2 and so on.
 	Name    string
@@ -56,14 +56,19 @@ func (s Site) HasBooted(ctx context.Context) (bool, error) {
 	return leases != "", err
 }
 
-// Exists reports whether the site has a machine.
-func (s Site) Exists(ctx context.Context) (bool, error) {
+// Size returns the number of the site's last machine, or 0 if it has none.
+func (s Site) Size(ctx context.Context) (int, error) {
 	inv, err := s.virsh().inventory(ctx)
-	return s.hasMachines(inv), err
+	return s.size(inv), err
 }
 
-func (s Site) hasMachines(inv inventory) bool {
-	return slices.ContainsFunc(s.Machines(MaxMachines), func(m Machine) bool { return inv.has(m.resource) })
+func (s Site) size(inv inventory) (last int) {
+	for i, m := range s.Machines(MaxMachines) {
+		if inv.has(m.resource) {
+			last = i + 1
+		}
+	}
+	return last
 }
 
 // Up creates those of the first nodes machines that do not exist, and starts all of them. Further machines are left

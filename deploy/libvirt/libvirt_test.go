@@ -256,9 +256,11 @@ func TestLibvirt_KeepsSitesApart(t *testing.T) {
 	second.Name = "lab-1"
 	require.NoError(t, first.Up(t.Context(), 2))
 	alone := maps.Clone(h.objects)
-	exists, err := second.Exists(t.Context())
-	require.NoError(t, err)
-	require.False(t, exists)
+	for want, site := range map[int]Site{2: first, 0: second} {
+		size, err := site.Size(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, want, size)
+	}
 
 	require.NoError(t, second.Up(t.Context(), 2))
 	require.NotEqual(t, first.bridge(), second.bridge())

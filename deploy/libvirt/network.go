@@ -96,7 +96,7 @@ func (s Site) checkSubnet(subnet netip.Prefix) error {
 // because the subnet may have changed since.
 func (s Site) ensureNetwork(ctx context.Context, inv inventory) error {
 	v, network := s.virsh(), s.network()
-	isKept := inv.has(network) && s.hasMachines(inv)
+	isKept := inv.has(network) && s.size(inv) > 0
 	if isKept && inv.isActive(network) {
 		return nil
 	}

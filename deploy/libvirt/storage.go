@@ -89,6 +89,7 @@ func (s Site) uploadSource(ctx context.Context, stored volumes) error {
 	defer os.RemoveAll(dir) // best effort: it is in the temporary directory
 	pool, name := s.pool().Name, s.Source.volume()
 	file := filepath.Join(dir, name)
+	s.step("prepare the boot medium")
 	if err := s.Source.Write(ctx, file); err != nil {
 		return err
 	}

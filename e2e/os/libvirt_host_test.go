@@ -40,7 +40,8 @@ func startLibvirtHost(t *testing.T) *libvirtHost {
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	h := &libvirtHost{t: t, net: newNetwork(t), dir: dir, binary: binary}
-	h.logs = filepath.Join(cmp.Or(os.Getenv("MUSTER_VM_LOGS"), dir), testName(t))
+	h.logs, err = filepath.Abs(filepath.Join(cmp.Or(os.Getenv("MUSTER_VM_LOGS"), dir), testName(t)))
+	require.NoError(t, err)
 	h.net.StopDHCP() // libvirt needs the port
 
 	daemon := h.net.Command(t.Context(), "unshare", "--mount", "--propagation", "slave", "--pid", "--fork",
