@@ -42,7 +42,7 @@ func libvirtDown(name string) string {
 type libvirtFlags struct {
 	image              Flags
 	name, config, logs string
-	keepConfig         bool
+	keepConfig, noWait bool
 	nodes              int
 	hardware           libvirt.Hardware
 	timeout            time.Duration
@@ -113,6 +113,7 @@ also from another SOURCE. --down deletes the site.
 	f.BoolVar(&flags.hardware.UEFI, "uefi", false, "boot new machines with UEFI instead of BIOS")
 	f.BoolVar(&flags.hardware.TPM, "tpm", false, "give each new machine a TPM 2.0")
 	f.BoolVar(&flags.hardware.Emulated, "emulate", false, "do not use KVM, even if libvirt offers it")
+	f.BoolVar(&flags.noWait, "no-wait", false, "only start the machines, for example to add the others from another SOURCE")
 	f.DurationVar(&flags.timeout, "timeout", 30*time.Minute, "how long to wait for each step")
 	f.StringVar(&flags.logs, "logs", "",
 		"save the consoles and a support bundle in `DIR` (default: only after a failure, in a temporary directory)")
@@ -215,19 +216,22 @@ func (f libvirtFlags) run(c *cobra.Command, reference string) error {
 	if err := site.Up(c.Context(), f.nodes); err != nil {
 		return err
 	}
-	return f.await(c, meter, site, files, libvirt.MinMachines(cfg))
-}
-
-// await waits until the site is healthy or, with fewer than minMachines, has booted. It reports the result.
-func (f libvirtFlags) await(c *cobra.Command, meter *cmdutil.Meter, site libvirt.Site, files *libvirtFiles, minMachines int) error {
 	if site.Emulated && !f.hardware.Emulated {
 		meter.Warn("KVM is unavailable for the image's architecture, so the machines are emulated. " +
 			"Booting takes minutes, and Kubernetes may never become ready")
 	}
+	if f.noWait {
+		meter.Close()
+		return cmdutil.Printf(c, "The machines have started. Repeat the command without --no-wait to wait for their site.\n")
+	}
+	return f.await(c, meter, site, files)
+}
+
+// await waits until the site is healthy, and reports the result.
+func (f libvirtFlags) await(c *cobra.Command, meter *cmdutil.Meter, site libvirt.Site, files *libvirtFiles) error {
 	meter.Report("wait for the machines to boot", 0, 0)
-	canForm := f.nodes >= minMachines
 	err := site.WhileRunning(c.Context(), f.nodes, func(running context.Context) error {
-		if err := f.waitForBoot(running, site); err != nil || !canForm {
+		if err := f.waitForBoot(running, site); err != nil {
 			return err
 		}
 		meter.Close()
@@ -237,12 +241,8 @@ func (f libvirtFlags) await(c *cobra.Command, meter *cmdutil.Meter, site libvirt
 	if err != nil || f.logs != "" {
 		f.saveLogs(c, site)
 	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case !canForm:
-		return cmdutil.Printf(c, "The site has not formed, because its configuration requires %d machines. "+
-			"Repeat the command with --nodes %[1]d, and this or another SOURCE.\n", minMachines)
 	}
 	return cmdutil.Printf(c, "The site is healthy. Its configuration is in %s.\n", files.path(libvirtConfigFile))
 }

@@ -119,5 +119,9 @@ func (f libvirtFlags) applyConfig(c *cobra.Command, files *libvirtFiles, source 
 	if err := libvirt.CheckConfig(cfg, f.nodes); err != nil {
 		return nil, cmdutil.UsageError(fmt.Errorf("the site can never form: %w. Change the configuration", err))
 	}
+	if required := libvirt.MinMachines(cfg); f.nodes < required && !f.noWait {
+		return nil, cmdutil.UsageError(fmt.Errorf("the site cannot form with --nodes %d, because its configuration requires %d machines. "+
+			"Raise --nodes, or use --no-wait and add the others later", f.nodes, required))
+	}
 	return cfg, setConfig(&source.DiskOptions, []byte(files.Config), cfg)
 }

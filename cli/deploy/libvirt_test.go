@@ -104,6 +104,15 @@ func TestDeployLibvirt_KeepsConfigurationWhenSiteGrows(t *testing.T) {
 	require.ErrorIs(t, f.checkSameConfig(files, given), libvirt.ErrSiteMismatch)
 }
 
+func TestDeployLibvirt_RefusesToWaitForSiteThatCannotForm(t *testing.T) {
+	newLibvirtUser(t)
+	f := libvirtFlags{name: "ci", nodes: 2, noWait: true}
+	files, _ := createFiles(t, f, parseGiven(t, "p2p.masters: 3"))
+	f.noWait = false
+	_, err := f.applyConfig(&cobra.Command{}, files, &libvirtSource{})
+	require.ErrorContains(t, err, "--no-wait")
+}
+
 func TestDeployLibvirt_KeepConfigChangesNothing(t *testing.T) {
 	key, err := newLibvirtUser(t).client.Key()
 	require.NoError(t, err)
