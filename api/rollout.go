@@ -178,7 +178,7 @@ func WriteRollout(w io.Writer, r Rollout) error {
 	if r.Target.Digest == "" {
 		b.line("No target image is set. Run `muster rollout start IMAGE` to set one.")
 	} else {
-		state := WithConditions(string(r.State), r.Conditions)
+		state := WithConditions(r.State.Label(), r.Conditions)
 		b.line("%s (%s): %s\n", cmp.Or(r.Target.Version, "Target image"), shortImage(r.Target.Digest), state)
 	}
 	if a := r.Application; a != nil {
@@ -194,7 +194,7 @@ func WriteRollout(w io.Writer, r Rollout) error {
 	}
 	header := []string{"NODE", "ROLE", "IMAGE", "STEP", "REASON"}
 	if err := WriteTable(&b, header, r.Machines, func(m RolloutMachine) []string {
-		return []string{m.Hostname, m.Role.Label(), m.ImageVersion, string(m.Step), m.Conditions.Paragraph()}
+		return []string{m.Hostname, m.Role.Label(), m.ImageVersion, m.Step.Label(), m.Conditions.Paragraph()}
 	}); err != nil {
 		return err
 	}

@@ -23,7 +23,7 @@ func TestAgentStatus_ShowsSlotAndImageOnTrial(t *testing.T) {
 	a.start()
 	a.waitUntil("the trial", func() bool { return a.has(condition.ImageOnTrial) })
 	onTrial, _ := a.status().Conditions.Find(condition.ImageOnTrial)
-	require.Equal(t, condition.ImageOnTrial.New("image", "v2", "slot", upgrade.Active), onTrial.Condition)
+	require.Equal(t, condition.ImageOnTrial.New("image", "v2"), onTrial.Condition)
 	a.waitUntil("running", func() bool { return a.phase().Phase == api.PhaseRunning })
 	require.Equal(t, api.VerdictUndecided, a.status().Verdict)
 	a.waitUntil("its checks pass", func() bool { return len(a.observation(t.Context()).Failures) == 0 })

@@ -5,7 +5,7 @@ package condition
 var (
 	ImageOnTrial = define(Definition{
 		Code: "ImageOnTrial", Type: TypeHealthCheckPending, Severity: Pending,
-		Message: "Image {image} in the {slot} slot has not passed its health check yet.",
+		Message: "Image {image} has not passed its health check yet.",
 	})
 	ImagePassed = define(Definition{
 		Code: "ImagePassed", Type: TypeHealthCheckPending, Severity: Pending,

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -18,6 +19,8 @@ const (
 	// UnreachableTimeout is how long to tolerate errors from a machine that responded before. It may be rebooting for
 	// the rollout, and it does not recognize the user until it has loaded its ledger.
 	UnreachableTimeout = 10 * time.Minute
+	// ReasonDelay is how long a reason must last to be shown. It exceeds a usual drain, boot and upgrade.soak.
+	ReasonDelay = 90 * time.Second
 )
 
 // Watcher polls the progress of an operation that the site carries out by itself.
@@ -25,13 +28,13 @@ type Watcher[T any] struct {
 	Subject  string // "the rollout"
 	Hint     string // tells the user how to resume watching
 	Endpoint api.Endpoint[api.Empty, T]
-	Print    func(w io.Writer, current T, printed map[string]string) error
+	Print    func(p *Progress, current T) error
 	IsDone   func(current T) bool
 }
 
-// Watch prints one line for each change until the operation is done. It tolerates temporary outages of the agent.
+// Watch prints the progress until the operation is done. It tolerates temporary outages of the agent.
 func (s Watcher[T]) Watch(c *cobra.Command) (current T, err error) {
-	printed := map[string]string{}
+	progress := NewProgress(c.ErrOrStderr())
 	var lastResponse time.Time
 	tick := time.NewTicker(WatchInterval)
 	defer tick.Stop()
@@ -43,12 +46,12 @@ func (s Watcher[T]) Watch(c *cobra.Command) (current T, err error) {
 		case err != nil && time.Since(lastResponse) > UnreachableTimeout:
 			return current, TimeoutError(fmt.Errorf("%s continues, but its status is unavailable: %w", s.Subject, err))
 		case err != nil:
-			if err := PrintChange(c.ErrOrStderr(), printed, "", DescribeOutage(err)); err != nil {
+			if err := progress.Report("", DescribeOutage(err), nil); err != nil {
 				return current, err
 			}
 		default:
 			lastResponse = time.Now()
-			if err := s.Print(c.ErrOrStderr(), current, printed); err != nil || s.IsDone(current) {
+			if err := s.Print(progress, current); err != nil || s.IsDone(current) {
 				return current, err
 			}
 		}
@@ -69,13 +72,49 @@ func DescribeOutage(err error) string {
 	return "Waiting for the agent, which may be restarting."
 }
 
-// PrintChange prints msg if it differs from the last one for key, which is a machine ID or "" for the site.
-func PrintChange(w io.Writer, printed map[string]string, key, msg string) error {
-	state := condition.WithoutDurations(msg)
-	if printed[key] == state {
+// Progress prints a line when a node or the site enters a step, and the reason why it stays there only if that lasts.
+type Progress struct {
+	out   io.Writer
+	steps map[string]*stepProgress
+}
+
+type stepProgress struct {
+	text     string
+	lastLine string
+	// lasted is how long each kind of reason has applied in this step, since it was last due. Reasons that alternate, as
+	// in a crash loop, add up.
+	lasted     map[condition.Kind]time.Duration
+	reportedAt time.Time
+}
+
+// NewProgress returns a Progress that has printed nothing.
+func NewProgress(out io.Writer) *Progress {
+	return &Progress{out: out, steps: map[string]*stepProgress{}}
+}
+
+// Report takes the current step of key, which is a machine ID or "" for the site. The last of the reasons is their
+// cause. An empty step has no line of its own.
+func (p *Progress) Report(key, step string, reasons condition.Reports) error {
+	s := p.steps[key]
+	line := ""
+	if s == nil || condition.WithoutDurations(s.text) != condition.WithoutDurations(step) {
+		s = &stepProgress{text: step, lasted: map[condition.Kind]time.Duration{}, reportedAt: time.Now()}
+		p.steps[key] = s
+		line = step
+	}
+	if len(reasons) > 0 {
+		cause := reasons[len(reasons)-1].Kind()
+		s.lasted[cause] += time.Since(s.reportedAt)
+		if s.lasted[cause] >= ReasonDelay {
+			s.lasted[cause] = 0
+			line = strings.TrimPrefix(api.WithConditions(step, reasons), ": ")
+		}
+	}
+	s.reportedAt = time.Now()
+	if line == "" || condition.WithoutDurations(line) == s.lastLine {
 		return nil
 	}
-	printed[key] = state
-	_, err := fmt.Fprintf(w, "%s  %s\n", time.Now().Format(time.TimeOnly), msg)
+	s.lastLine = condition.WithoutDurations(line)
+	_, err := fmt.Fprintf(p.out, "%s  %s\n", time.Now().Format(time.TimeOnly), line)
 	return err
 }

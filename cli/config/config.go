@@ -281,12 +281,12 @@ func isSuperseded(current api.Configuration, id string) bool {
 	return err == nil && current.Revision != nil && current.Revision.Number > number
 }
 
-func printConfigProgress(w io.Writer, current api.Configuration, printed map[string]string) (err error) {
+func printConfigProgress(p *cmdutil.Progress, current api.Configuration) (err error) {
 	for _, m := range current.Machines {
-		err = errors.Join(err, cmdutil.PrintChange(w, printed, m.ID, m.Describe()))
+		err = errors.Join(err, p.Report(m.ID, cmp.Or(m.Hostname, m.ID)+": "+string(m.Step), m.Conditions))
 	}
-	if current.State == api.ConfigurationProgressing && len(current.Conditions) > 0 {
-		err = errors.Join(err, cmdutil.PrintChange(w, printed, "application", current.Conditions.Paragraph()))
+	if current.State == api.ConfigurationProgressing {
+		err = errors.Join(err, p.Report("", "", current.Conditions))
 	}
 	return err
 }

@@ -97,7 +97,8 @@ func printLog(c *cobra.Command, source api.LogSource, since time.Duration, follo
 
 // readLog passes each page of a log to emit. If follow is set, it polls until the command is interrupted.
 func readLog(c *cobra.Command, source api.LogSource, since time.Duration, follow bool, emit func([]string) error) error {
-	req, start, printed := api.JournalRequest{Source: source}, time.Now().Add(-since), map[string]string{}
+	req, start := api.JournalRequest{Source: source}, time.Now().Add(-since)
+	progress := cmdutil.NewProgress(c.ErrOrStderr())
 	for responded := false; ; {
 		req.Seconds = int64(time.Since(start) / time.Second)
 		page, err := cmdutil.Call(c, api.GetJournal, req)
@@ -107,10 +108,10 @@ func readLog(c *cobra.Command, source api.LogSource, since time.Duration, follow
 			return nil
 		case err == nil:
 			req.Cursor, responded = page.Cursor, true
-			clear(printed)
+			progress = cmdutil.NewProgress(c.ErrOrStderr()) // the next outage is reported too
 			err = emit(page.Lines)
 		case follow && responded && !isRejected:
-			err = cmdutil.PrintChange(c.ErrOrStderr(), printed, "", cmdutil.DescribeOutage(err))
+			err = progress.Report("", cmdutil.DescribeOutage(err), nil)
 		}
 		if err != nil || (!follow && !page.More) {
 			return err

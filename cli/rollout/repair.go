@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"errors"
-	"io"
 
 	"github.com/spf13/cobra"
 
@@ -34,11 +33,11 @@ func watchRepair(c *cobra.Command) error {
 	isDone := func(r api.Rollout) bool { return r.Application == nil || r.Application.State != rollout.ModeRollback }
 	r, err := cmdutil.Watcher[api.Rollout]{
 		Subject: "the repair", Hint: "See `muster rollout status`", Endpoint: api.GetRollout, IsDone: isDone,
-		Print: func(w io.Writer, r api.Rollout, printed map[string]string) error {
+		Print: func(p *cmdutil.Progress, r api.Rollout) error {
 			if isDone(r) {
 				return nil // the result follows
 			}
-			return cmdutil.PrintChange(w, printed, "", r.Application.Repair.Paragraph())
+			return p.Report("", r.Application.Repair.Paragraph(), nil)
 		},
 	}.Watch(c)
 	switch {

@@ -5,12 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fanout"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -115,6 +116,9 @@ func newStatusCommand() *cobra.Command {
 		Short: "Show the target, the application and each node's progress",
 		Long: `Show the target, the application and each node's progress.
 
+--watch prints a line when a node enters a step, and what it waits for if that
+lasts ` + condition.FormatDuration(cmdutil.ReasonDelay) + `. Without it, the command shows every reason at once.
+
 Exit codes with --watch: 0 every online node runs the image or reported why not, and
 a bundle's application is healthy; 1 the rollout halted, after any rollback of the
 application; 3 the command was interrupted (for example by this node's reboot) and
@@ -153,21 +157,33 @@ func watchRollout(c *cobra.Command, output cmdutil.Format) error {
 	return printRolloutResult(c, current, output)
 }
 
-func printRolloutProgress(w io.Writer, current api.Rollout, printed map[string]string) error {
+func printRolloutProgress(p *cmdutil.Progress, current api.Rollout) error {
 	if current.IsFinished() {
 		return nil // the result follows
 	}
-	state := api.WithConditions(string(current.State), current.Conditions)
-	err := cmdutil.PrintChange(w, printed, "", fmt.Sprintf("%s: %s", current.Target.Version, state))
+	state := current.Target.Version + ": " + current.State.Label()
+	if current.State == rollout.PhasePaused {
+		state = api.WithConditions(state, current.Conditions)
+		current.Conditions = nil
+	}
+	err := p.Report("", state, current.Conditions)
+	isSiteBusy := current.State == rollout.PhaseStaging || slices.ContainsFunc(current.Machines, isUpgrading)
 	for _, m := range current.Machines {
-		node := m.Hostname
-		if m.ImageVersion != "" { // it has A/B slots
-			node += " (" + m.ImageVersion + ")"
+		step := m.Hostname + ": " + m.Step.Label()
+		switch {
+		case m.Step == rollout.Skipped, m.Conditions.Has(condition.WaitingForWindow): // known to last
+			err = errors.Join(err, p.Report(m.ID, api.WithConditions(step, m.Conditions), nil))
+		case m.Step == rollout.Waiting && isSiteBusy: // the lines of the other nodes are the reason
+			err = errors.Join(err, p.Report(m.ID, step, nil))
+		default:
+			err = errors.Join(err, p.Report(m.ID, step, m.Conditions))
 		}
-		msg := fmt.Sprintf("%s: %s", node, m.Step)
-		err = errors.Join(err, cmdutil.PrintChange(w, printed, m.ID, api.WithConditions(msg, m.Conditions)))
 	}
 	return err
+}
+
+func isUpgrading(m api.RolloutMachine) bool {
+	return m.Step == rollout.Draining || m.Step == rollout.Restarting || m.Step == rollout.Soaking
 }
 
 func printRolloutResult(c *cobra.Command, r api.Rollout, output cmdutil.Format) error {

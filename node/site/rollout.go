@@ -199,7 +199,7 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 		m.Previous = rollout.Image{Digest: f.Passive.Image, Version: f.Passive.Version, K3s: f.Passive.K3s}
 	}
 	if m.Problem.IsZero() && f.Verdict == api.VerdictUndecided {
-		m.Problem = condition.ImageOnTrial.New("image", cmp.Or(f.ImageVersion, f.Image), "slot", f.Slot)
+		m.Problem = condition.ImageOnTrial.New("image", cmp.Or(f.ImageVersion, f.Image))
 	}
 	return m
 }

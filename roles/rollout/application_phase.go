@@ -114,7 +114,7 @@ func (s *Input) isOSNew() bool {
 }
 
 func (s *Input) notStaged(m *Machine) condition.List {
-	waiting := condition.TypeRolloutProgressing.Pending("Waiting for {@node} to stage application {version}.",
+	waiting := condition.TypeRolloutProgressing.Pending("Waiting for {@node} to download application {version}.",
 		"node", m.ID, "version", s.State.Target.Application.Version)
 	return append(waiting.List(), m.cause(m.ApplicationProblem)...)
 }

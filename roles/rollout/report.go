@@ -24,6 +24,14 @@ const (
 	PhaseHalted      Phase = "halted"
 )
 
+// Label returns the phase for text output. While nodes upgrade, their steps say more than its name.
+func (p Phase) Label() string {
+	if slices.Contains([]Phase{PhaseStaging, PhaseCanary, PhaseMasters, PhaseWorkers}, p) {
+		return "in progress"
+	}
+	return string(p)
+}
+
 // Step is a machine's current upgrade step. Its agent derives it from the local replica with [MachineProgress].
 type Step string
 
@@ -39,6 +47,17 @@ const (
 	Skipped    Step = "skipped"     // excluded; the conditions explain why
 	Offline    Step = "unreachable" // upgrades once it is online again
 )
+
+// Label returns the step for text output.
+func (s Step) Label() string {
+	switch s {
+	case Staging:
+		return "downloading"
+	case Soaking:
+		return "verifying"
+	}
+	return string(s)
+}
 
 func (s Step) isInProgress() bool {
 	return slices.Contains([]Step{Waiting, Draining, Restarting, Soaking}, s)
@@ -206,7 +225,7 @@ func (s *Input) explain(m *Machine, step Step, image Image) condition.List {
 		if reason := s.upgradeOf(m, image).waitReason(); reason != nil {
 			return reason
 		}
-		return condition.TypeRolloutProgressing.Pending("The node is next.").List()
+		return condition.TypeRolloutProgressing.Pending("Waiting for the node's turn to reboot.").List()
 	case Restarting:
 		switch {
 		case !m.Alive:

@@ -24,7 +24,7 @@ func (r restart) checkRollout() condition.List {
 	case r.State.isHeldByPublisher():
 		return r.State.Followed.HoldReason.List()
 	case !r.State.Staged:
-		return condition.TypeRolloutProgressing.Pending("Waiting for all nodes to stage the image.").List()
+		return condition.TypeRolloutProgressing.Pending("Waiting for all nodes to download the image.").List()
 	}
 	return nil
 }

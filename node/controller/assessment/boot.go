@@ -140,7 +140,7 @@ func (a *BootAssessor) assess(ctx context.Context) (condition.List, error) {
 		return a.rollBack(ctx, r)
 	}
 	a.setVerdict(api.VerdictUndecided)
-	return r.explain(condition.ImageOnTrial.New("image", a.version(), "slot", a.inventory.boot.Slot)), nil
+	return r.explain(condition.ImageOnTrial.New("image", a.version())), nil
 }
 
 // recordProgress logs the reason whenever it changes. If the trial has spent its whole deadline waiting for other

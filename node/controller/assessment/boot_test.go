@@ -183,7 +183,7 @@ func TestBootAssessor_MarksHealthyImageGoodOnce(t *testing.T) {
 		f := newAssessorFixture(t, newSlots())
 		f.observation = healthyWorker
 		conditiontest.MatchAll(t, condition.List{
-			condition.ImageOnTrial.New("image", "v2", "slot", upgrade.Active),
+			condition.ImageOnTrial.New("image", "v2"),
 			condition.NodeHealthy.New(),
 			condition.TypeHealthCheckPending.Pending("has been healthy", "elapsed", 10*time.Second, "required", minHealthyDuration),
 		}, f.advance(14*time.Second))

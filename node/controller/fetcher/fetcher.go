@@ -238,11 +238,11 @@ func (f *Fetcher) Status(version string) condition.Condition {
 	problem, progress := f.state(rollout.Application{})
 	switch {
 	case f.Preload.isRunning.Load():
-		return condition.TypeRolloutProgressing.Pending("K3s is importing the container images of the staged OS image.")
+		return condition.TypeRolloutProgressing.Pending("K3s is importing the container images of the next OS image.")
 	case progress == "" && !problem.IsZero():
 		return problem
 	}
-	return condition.TypeRolloutProgressing.Pending("Staging image {image}: {progress}.",
+	return condition.TypeRolloutProgressing.Pending("Downloading image {image}: {progress}.",
 		"image", version, "progress", cmp.Or(progress, "starting"))
 }
 
@@ -256,7 +256,7 @@ func (f *Fetcher) Problem() condition.Condition {
 func (f *Fetcher) ApplicationStatus(a rollout.Application) (problem, activity condition.Condition) {
 	problem, progress := f.state(a)
 	if progress != "" {
-		activity = condition.TypeRolloutProgressing.Pending("Staging application {version}: {progress}.",
+		activity = condition.TypeRolloutProgressing.Pending("Downloading application {version}: {progress}.",
 			"version", a.Version, "progress", progress)
 	}
 	return problem, activity
