@@ -68,14 +68,14 @@ func writeNodes(w io.Writer, all []Node, wide bool) error {
 }
 
 func writeMembers(w io.Writer, nodes []Node, wide bool) error {
-	header := []string{"NODE", "ROLE", "MESH-IP", "LAN-IP", "PHASE", "READY", "K3S"}
+	header := []string{"NODE", "ROLE", "LAN-IP", "READY", "K3S"}
 	images := slices.ContainsFunc(nodes, func(n Node) bool { return n.Image != "" })
 	if images {
 		header = append(header, "IMAGE")
 	}
 	header = append(header, "REASON")
 	if wide {
-		header = append(header, "PATH", "SLOT", "MUSTER", "ID", "SERIAL", "MAC", "MESSAGE")
+		header = append(header, "PHASE", "MESH-IP", "PATH", "SLOT", "MUSTER", "ID", "SERIAL", "MAC", "MESSAGE")
 	}
 	return WriteTable(w, header, nodes, func(n Node) []string {
 		var lan []string
@@ -84,16 +84,14 @@ func writeMembers(w io.Writer, nodes []Node, wide bool) error {
 				lan = append(lan, address.String())
 			}
 		}
-		row := []string{
-			cmp.Or(n.Hostname, n.ID), n.Role.Label(), n.Address, strings.Join(lan, ","), string(n.Phase),
-			YesNo(n.Ready), n.K3sVersion,
-		}
+		row := []string{cmp.Or(n.Hostname, n.ID), n.Role.Label(), strings.Join(lan, ","), YesNo(n.Ready), n.K3sVersion}
 		if images {
 			row = append(row, cmp.Or(n.ImageVersion, shortImage(n.Image)))
 		}
 		row = append(row, n.Condition.Name())
 		if wide {
-			row = append(row, string(n.Path), n.Slot, n.Version, n.ID, n.Serial, strings.Join(n.MACs, ","), n.Reason)
+			row = append(row, string(n.Phase), n.Address, string(n.Path), n.Slot, n.Version, n.ID, n.Serial,
+				strings.Join(n.MACs, ","), n.Reason)
 		}
 		return row
 	})
@@ -106,26 +104,37 @@ func shortImage(digest string) string {
 }
 
 // WriteStatus writes the output of `muster status`.
-func WriteStatus(w io.Writer, s Status) error {
+func WriteStatus(w io.Writer, s Status) error { return writeStatus(w, s, false) }
+
+// WriteStatusWide writes the output of `muster status -o wide`, which adds Muster's internal state.
+func WriteStatusWide(w io.Writer, s Status) error { return writeStatus(w, s, true) }
+
+func writeStatus(w io.Writer, s Status, wide bool) error {
 	rows := [][]string{
 		{"node", s.Hostname},
 		{"id", s.ID},
 		{"site", cmp.Or(s.Site, "none yet")},
-		{"phase", string(s.Phase)},
 		{"role", s.Role.Label()},
-		{"address", s.Address},
-		{"vpn", s.VPN},
 		{"members", fmt.Sprint(s.Members)},
-		{"coordinator", cmp.Or(s.CoordinatorHostname, s.Coordinator)},
-		{"quorum", fmt.Sprintf("%s (%d voters)", YesNo(s.Quorum), len(s.Voters))},
+		{"quorum", YesNo(s.Quorum)},
 		{"fault tolerance", s.FaultTolerance.String()},
+	}
+	if wide {
+		rows = append(rows, [][]string{
+			{"voters", fmt.Sprint(len(s.Voters))},
+			{"coordinator", cmp.Or(s.CoordinatorHostname, s.Coordinator)},
+			{"phase", string(s.Phase)},
+			{"mesh IP", s.Address},
+			{"vpn", s.VPN},
+			{"slot", s.Slot},
+		}...)
 	}
 	if s.VIP != "" {
 		rows = append(rows, []string{"virtual IP", fmt.Sprintf("%s (%s)", s.VIP, cmp.Or(s.VIPHolder, "down"))})
 	}
 	rows = append(rows, []string{"version", s.Version})
 	if s.Slot != "" {
-		image := strings.Join([]string{cmp.Or(s.ImageVersion, s.Image), "in", s.Slot}, " ")
+		image := cmp.Or(s.ImageVersion, s.Image)
 		if s.Verdict != "" {
 			image += ", health check " + string(s.Verdict)
 		}
@@ -173,15 +182,22 @@ func describeHealth(h Health) string {
 
 const noSite = "This machine has no site yet."
 
-// WriteWhy writes the verdict, the checks and the faults, and then the fault tolerance and the disk protection where they
-// are not obvious. Lines are not wrapped, so that commands can be copied from them.
+// WriteWhy writes the verdict, the checks that do not pass and the faults, and then the fault tolerance where it is not
+// obvious. Lines are not wrapped, so that commands can be copied from them.
 func WriteWhy(w io.Writer, s Status) error {
+	return writeWhy(w, s, slices.DeleteFunc(s.Health.Applicable(), func(c Check) bool { return c.State.IsOK() }))
+}
+
+// WriteWhyWide is like [WriteWhy], but also lists the checks that pass.
+func WriteWhyWide(w io.Writer, s Status) error { return writeWhy(w, s, s.Health.Applicable()) }
+
+func writeWhy(w io.Writer, s Status, checks []Check) error {
 	var b printer
 	if s.Site == "" {
 		b.line(noSite)
 	} else {
 		b.line("The site is %s.", s.Health.Verdict())
-		b.checks(s.Health.Applicable())
+		b.checks(checks)
 		b.unavailable(s.Health.Unavailable)
 	}
 	for _, f := range s.Faults() {
@@ -195,8 +211,10 @@ func WriteWhy(w io.Writer, s Status) error {
 }
 
 func (p *printer) checks(all []Check) {
-	p.paragraph()
-	for _, c := range all {
+	for i, c := range all {
+		if i == 0 {
+			p.paragraph()
+		}
 		row := fmt.Sprintf("%-13s %-13s %s", c.Name, c.State, strings.Join(c.Subjects, ", "))
 		p.line("  %s", strings.TrimSpace(oneLine.Replace(row)))
 	}

@@ -68,7 +68,7 @@ var testConfiguration = Configuration{
 	State:      ConfigurationHalted,
 	Conditions: condition.List{condition.ConfigHalted.New("node", "n1"), condition.ConfigLostAllMasters.New()}.Explain(nil),
 	Revision:   &roles.Revision{Number: 4, Digest: "51d07a5c31d09be2", Author: "anna", CreatedAt: at},
-	Previous:   &roles.Revision{Number: 3, Digest: "9be251d07a5c31d0", Author: "installer", CreatedAt: at.Add(-time.Hour)},
+	Previous:   &roles.Revision{Number: 3, Digest: "9be251d07a5c31d0", Author: "setup", CreatedAt: at.Add(-time.Hour)},
 	Machines: []ConfigurationMachine{
 		{
 			Hostname: "n1", ID: "12D3KooWA", Role: roles.Worker, Step: ConfigurationRejected,
@@ -88,10 +88,12 @@ func init() { time.Local = time.UTC } // golden files contain local times
 
 func TestTextOutput_MatchesGoldenFiles(t *testing.T) {
 	for name, write := range map[string]func(io.Writer) error{
-		"nodes_wide.txt": func(w io.Writer) error { return WriteNodesWide(w, testNodes) },
-		"nodes.txt":      func(w io.Writer) error { return WriteNodes(w, testNodes) },
-		"status.txt":     func(w io.Writer) error { return WriteStatus(w, testStatus) },
-		"why.txt":        func(w io.Writer) error { return WriteWhy(w, testStatus) },
+		"nodes_wide.txt":  func(w io.Writer) error { return WriteNodesWide(w, testNodes) },
+		"nodes.txt":       func(w io.Writer) error { return WriteNodes(w, testNodes) },
+		"status.txt":      func(w io.Writer) error { return WriteStatus(w, testStatus) },
+		"status_wide.txt": func(w io.Writer) error { return WriteStatusWide(w, testStatus) },
+		"why_wide.txt":    func(w io.Writer) error { return WriteWhyWide(w, testStatus) },
+		"why.txt":         func(w io.Writer) error { return WriteWhy(w, testStatus) },
 		"why_unhealthy.txt": func(w io.Writer) error {
 			lost := condition.QuorumLost.New("required", 2, "total", 3, "missing", 1, "nodes", []string{"n2", "n3"})
 			return WriteWhy(w, Status{Site: "5a17e", Health: healthWith(Check{

@@ -36,7 +36,7 @@ func TestCLI_ExitsWithTwoAndHintOnUsageError(t *testing.T) {
 		"status --nope":                         "see `muster status --help`",
 		"status now":                            "see `muster status --help`",
 		"nodes -o xml":                          "must be text, json, yaml or wide",
-		"status -o wide":                        "must be text, json or yaml",
+		"rollout status -o wide":                "must be text, json or yaml",
 		"site dns set name":                     "see `muster site dns set --help`",
 		"site ledger a b":                       "see `muster site ledger --help`",
 		"config validate":                       "see `muster config validate --help`",

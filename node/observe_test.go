@@ -37,7 +37,7 @@ func TestAgentStatus_ShowsSlotAndImageOnTrial(t *testing.T) {
 	require.Equal(t, "sha256:"+trialImage, row.Image)
 	var msg bytes.Buffer
 	require.NoError(t, api.WriteStatus(&msg, a.status()))
-	require.Contains(t, msg.String(), "v2 in active, health check pending")
+	require.Contains(t, msg.String(), "v2, health check pending")
 }
 
 func TestObservation_IsInconclusiveUntilStateIsLoaded(t *testing.T) {

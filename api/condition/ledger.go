@@ -23,7 +23,7 @@ var (
 		Message: "Quorum is lost. Unreachable: {@nodes}. This node's network {network} overlaps the mesh range " +
 			"{range}, and nodes cannot connect if the LAN address of one is the mesh address of another.",
 		Remedy: Advise("Check that the masters are running, and give every node a LAN address that is not among the mesh "+
-			"addresses that %s lists.", OnSite.Run("muster nodes")),
+			"addresses that %s lists.", OnSite.Run("muster nodes -o wide")),
 	})
 	LedgerUnreachable = define(Definition{
 		Code: "LedgerUnreachable", Type: TypeLedgerUnavailable, Severity: Error, NeedsLink: true,

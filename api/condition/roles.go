@@ -15,7 +15,7 @@ var (
 		Message: "The node's network {network} overlaps the mesh range {range}. That is harmless as long as no host " +
 			"there has the mesh address of a node.",
 		Remedy: Advise("Keep the mesh addresses that %s lists, and the next ones, unused on that network.",
-			OnSite.Run("muster nodes")),
+			OnSite.Run("muster nodes -o wide")),
 	})
 	MeshAddressConflict = define(Definition{
 		Code: "MeshAddressConflict", Type: TypeAddressConflict, Severity: Error, NodeLocal: true,

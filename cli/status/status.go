@@ -11,10 +11,23 @@ import (
 
 // NewCommand returns `muster status`.
 func NewCommand() *cobra.Command {
-	return fanout.Query(cmdutil.QueryCommand(&cobra.Command{
+	c := cmdutil.AllowRemote(&cobra.Command{
 		Use: "status", Args: cobra.NoArgs,
-		Short: "Show this node's role and address, and the site's quorum and health",
+		Short: "Show this node's role and image, and the site's quorum and health",
 		Example: `  muster status
+  muster status -o wide
   muster --site berlin --node kiosk-7 status -o yaml`,
-	}, cmdutil.QueryEndpoint(api.GetStatus), api.WriteStatus))
+	})
+	output := cmdutil.AddOutputFlag(c, cmdutil.FormatWide)
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		s, err := cmdutil.Call(c, api.GetStatus, nil)
+		if err != nil {
+			return err
+		}
+		if *output == cmdutil.FormatWide {
+			return api.WriteStatusWide(c.OutOrStdout(), s)
+		}
+		return cmdutil.Print(c, *output, s, api.WriteStatus)
+	}
+	return fanout.Query(c)
 }

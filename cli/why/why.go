@@ -20,8 +20,9 @@ func NewCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "why", Args: cobra.NoArgs, SuggestFor: []string{"health"},
 		Short: "Show whether the site is healthy, what is wrong, and how to fix it",
-		Long: `Show the verdict on the site and its checks. Then show each root cause, with its
-remedy and its consequences, and this node's other conditions.
+		Long: `Show the verdict on the site and the checks that do not pass; -o wide lists the
+others too. Then show each root cause, with its remedy and its consequences, and
+this node's other conditions.
 
 JSON and YAML list the conditions, each root cause before its consequences. Match
 the type and the severity: reasons and messages can change in any release.
@@ -32,19 +33,22 @@ the machine has no site.`,
 		Example: `  muster why
   muster why -o json | jq -r '.[].type'`,
 	}
-	output := cmdutil.AddOutputFlag(cmdutil.AllowRemote(c))
+	output := cmdutil.AddOutputFlag(cmdutil.AllowRemote(c), cmdutil.FormatWide)
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		s, err := cmdutil.Call(c, api.GetStatus, nil)
 		if err != nil {
 			return err
 		}
-		if output.IsStructured() {
+		switch {
+		case output.IsStructured():
 			all := condition.Reports{}
 			for _, f := range s.Faults() {
 				all = append(append(all, f.Report), f.Consequences...)
 			}
 			err = output.Encode(c.OutOrStdout(), all)
-		} else {
+		case *output == cmdutil.FormatWide:
+			err = api.WriteWhyWide(c.OutOrStdout(), s)
+		default:
 			err = api.WriteWhy(c.OutOrStdout(), s)
 		}
 		if err == nil && s.Health.Verdict() == api.SiteDegraded {

@@ -61,7 +61,7 @@ var files = []file{
 		if err != nil {
 			return err
 		}
-		return api.WriteWhy(w, s)
+		return api.WriteWhyWide(w, s)
 	}},
 	{"status.json", asJSON(api.GetStatus, nil)},
 	{"nodes.json", asJSON(api.GetNodes, nil)},

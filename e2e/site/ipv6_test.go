@@ -47,5 +47,5 @@ func TestLongIPv6Only_FormsSiteAndReportsWhatDoesNotWork(t *testing.T) {
 		login.Stdin = strings.NewReader(file)
 		return s.Run(t.Context(), "n3", login)
 	})
-	require.Contains(t, s.run("n3", "muster", "--site", "shop", "nodes"), "10.187.0.2")
+	require.Contains(t, s.run("n3", "muster", "--site", "shop", "nodes", "-o", "wide"), "10.187.0.2")
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/apitest"
 	"github.com/muster-edge/muster/lab"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -67,11 +68,13 @@ func TestReleaseQuickStart_RunsAsWritten(t *testing.T) {
 		require.NoError(t, err, step.command)
 		assert.Empty(t, step.missingWords(out), "the page shows other output for %s", step.command)
 		assert.Empty(t, fleetWords.FindAllString(out, -1), step.command)
+		assert.Empty(t, apitest.InternalWords(out), step.command)
 	}
 	_, versions := l.waitRollout("n1", rollout.PhaseDone)
 	require.Equal(t, map[string]string{"n1": "v0.2.0", "n2": "v0.2.0", "n3": "v0.2.0"}, versions)
 	require.Len(t, l.masters(), 3)
-	l.requireShell(api.ExitOK, "muster status; muster rollout status; muster config status; muster user list")
+	out := l.requireShell(api.ExitOK, "muster status; muster why; muster rollout status; muster config status; muster user list")
+	assert.Empty(t, apitest.InternalWords(out))
 
 	// Much later, the certificate has expired and the first master is dead.
 	l.requireShell(api.ExitOK, `file=.config/muster/kubernetes/home.json

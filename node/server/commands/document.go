@@ -89,7 +89,7 @@ func (c *Commands) documentText(s *site.Snapshot) (string, error) {
 func initialSlots(s *site.Snapshot, text string) (map[string]roles.Revision, error) {
 	digest, err := trial.PublicDigest([]byte(cmp.Or(text, emptyDocument)))
 	return map[string]roles.Revision{roles.InitialSlot: {
-		Number: 1, Digest: digest, Author: "installer", CreatedAt: time.Now().UTC().Truncate(time.Second),
+		Number: 1, Digest: digest, Author: "setup", CreatedAt: time.Now().UTC().Truncate(time.Second),
 		IsLateFile: hasLateFile(s) || text == "",
 	}}, err
 }
