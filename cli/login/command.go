@@ -28,6 +28,7 @@ func NewCommand() *cobra.Command {
 		Long: `Find the site whose cloud-config is FILE (- for standard input), and wait until it
 has formed. Once you confirm its machines, they are pinned: only they get secrets
 from this computer. Then add a context to your kubeconfig, and make it current.
+Finally, print whether the site is healthy; the exit code does not depend on that.
 FILE may be encrypted with SOPS. If the site does not know this computer's key,
 print the command that an admin must run, and wait for that.
 
@@ -164,7 +165,10 @@ func runLogin(l *Login) error {
 	if err := l.Connect(l.Command.Context()); err != nil {
 		return cmdutil.WrapInterrupted(err, "you are logged in, and `muster why` shows what the site is waiting for")
 	}
-	return confirmLogin(l.Command, l.Site.Name)
+	if err := confirmLogin(l.Command, l.Site.Name); err != nil {
+		return err
+	}
+	return cmdutil.Println(l.Command, l.awaitVerdict(l.Command.Context()))
 }
 
 // confirmLogin prints the name and role under which a site knows this machine.
