@@ -244,6 +244,8 @@ func combine(name api.CheckName, findings []finding, names condition.Names) api.
 		case f.node == "":
 			check.Subjects = append(check.Subjects, f.Subjects...)
 			causes = append(causes, f.Causes...)
+		case name == api.CheckRedundancy && f.Causes.Has(condition.ControlPlaneDegraded): // the node only misses another
+			causes = append(causes, f.Causes...)
 		default:
 			check.Subjects = append(check.Subjects, names(string(f.node)))
 			for _, c := range f.Causes {

@@ -58,6 +58,12 @@ func TestEvaluate_NeedsEvidenceFromEveryNode(t *testing.T) {
 		"a probe fails": {
 			func(_, b *Node) { b.Report.Node[api.CheckPodNetwork] = failed }, "pod-network failing [b] IPForwardingDisabled",
 		},
+		"a master misses another": {
+			func(_, b *Node) {
+				b.Report.Node[api.CheckRedundancy] = ResultOf(condition.ControlPlaneDegraded.New("ready", 2, "total", 3))
+			},
+			"redundancy failing [] ControlPlaneDegraded",
+		},
 		"the ledgers differ": {func(_, b *Node) { b.Report.Ledger.Digest = "other" }, "ledger failing [b] LedgerDiverged"},
 		"a ledger is newer":  {func(_, b *Node) { b.Report.Ledger = LedgerCopy{Index: 8, Digest: "other"} }, ""},
 		"nobody observes the application": {
