@@ -48,7 +48,7 @@ func NewCommand() *cobra.Command {
 		Long: `Run this machine's ssh through the site's tunnel. It requires the role admin. On Muster's
 OS, that is enough, and the session is root's. A node on another Linux also asks for one
 of its own logins. The node records the session in its audit log, and supplies its host
-key through the tunnel. The exit code is that of ssh.
+key through the tunnel. The exit code is that of ssh. A site of one node needs no --node.
 
 With --rescue, connect to a machine that runs no agent: it is in the recovery system, its
 disk is locked, or its agent keeps failing. ` + "`muster fleet`" + ` lists such machines.
@@ -60,6 +60,9 @@ Ports are forwarded only with --ssh-option ClearAllForwardings=no.`,
   scp -o ProxyCommand='muster --site berlin --node %h ssh --stdio' os.tar kiosk-7:/usr/local`,
 		RunE: func(c *cobra.Command, args []string) error {
 			flags.site, flags.node = cmdutil.Target(c)
+			if flags.site != "" && flags.node == "" && !flags.rescue {
+				flags.node = onlyNode(c.Context(), cmdutil.Client(c))
+			}
 			return flags.run(c, args)
 		},
 	}, cmdutil.SiteFlag, cmdutil.NodeFlag)
@@ -72,6 +75,15 @@ Ports are forwarded only with --ssh-option ClearAllForwardings=no.`,
 	f.BoolVar(&flags.rescue, "rescue", false, "connect to the rescue service instead of the agent")
 	f.BoolVar(&flags.stdio, "stdio", false, "connect standard input and output to the SSH server, as a ProxyCommand")
 	return c
+}
+
+// onlyNode returns the name of the site's node, or "" unless the site says that it has exactly one.
+func onlyNode(ctx context.Context, site *api.Client) string {
+	nodes, err := api.Call(ctx, site, api.GetNodes, nil)
+	if members, _ := api.SplitPending(nodes); err == nil && len(members) == 1 {
+		return members[0].Hostname
+	}
+	return ""
 }
 
 func (f sshSession) run(c *cobra.Command, command []string) error {

@@ -1,6 +1,7 @@
 package ssh
 
 import (
+	"context"
 	"os"
 	"os/exec"
 	"slices"
@@ -21,6 +22,15 @@ func TestSSH_RejectsNodeNamesThatShellOrSSHWouldInterpret(t *testing.T) {
 		r := clitest.Run(t, "", "--site=shop", "--node="+node, "ssh", "ls", "-l")
 		require.Equal(t, api.ExitUsage, r.Code, node)
 		require.Contains(t, r.Stderr, "select a node")
+	}
+}
+
+func TestOnlyNode_NeverChoosesAmongSeveral(t *testing.T) {
+	for want, nodes := range map[string][]api.Node{"a": {{Hostname: "a"}}, "": {{Hostname: "a"}, {Hostname: "b"}}} {
+		dir := clitest.ServeHandlers(t, []api.Handler{
+			api.Handle(api.GetNodes, func(context.Context, api.Empty) ([]api.Node, error) { return nodes, nil }),
+		})
+		require.Equal(t, want, onlyNode(t.Context(), api.NewClient(dir)))
 	}
 }
 
