@@ -39,6 +39,19 @@ func TestConfigValidate_WarnsOfSiteWithoutAdmin(t *testing.T) {
 	}
 }
 
+func TestConfigValidate_WarnsOfKairosAgent(t *testing.T) {
+	for step, warns := range map[string]bool{
+		`{if: "kairos-agent state get boot | grep -q active_boot", commands: [date]}`:  true,
+		`{if: '[ "$(kairos-agent state get boot)" = active_boot ]', commands: [date]}`: true,
+		`{commands: [date, "date && /usr/bin/kairos-agent upgrade"]}`:                  true,
+		`{commands: ["systemctl mask kairos-agent", "touch /run/kairos-agent.done"]}`:  false,
+	} {
+		r := clitest.Run(t, "#cloud-config\nstages: {boot: ["+step+"]}\n", "config", "validate", "-")
+		require.Equal(t, api.ExitOK, r.Code, r.Stderr)
+		require.Equal(t, warns, strings.Contains(r.Stderr, "runs kairos-agent"), step)
+	}
+}
+
 func TestConfigValidate_AcceptsValidAndRejectsInvalid(t *testing.T) {
 	good := "#cloud-config\np2p:\n  network_token: " + clitest.NewToken(t) + "\n"
 	r := clitest.Run(t, good, "config", "validate", "-")

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -37,8 +38,23 @@ func Check(r *tree.Report, e tree.Entry) {
 			path := fmt.Sprintf("%s[%d]", path, i)
 			if checkType[schema.Stage](r, path, step) && !isIgnored {
 				warnIgnoredKeys(r, path, step, stepType)
+				warnKairosAgent(r, path+".if", step.Get("if"))
+				for i, command := range entriesOf(step.Get("commands")) {
+					warnKairosAgent(r, fmt.Sprintf("%s.commands[%d]", path, i), command)
+				}
 			}
 		}
+	}
+}
+
+// kairosAgentCall matches the program where a shell expects a command.
+var kairosAgentCall = regexp.MustCompile("(?m)(^|[;|&(`!]|\\b(if|then|do|sudo) )\\s*(/\\S*/)?kairos-agent(\\s|$)")
+
+// warnKairosAgent warns about a script that calls Kairos's agent. In an `if`, that silently skips the step.
+func warnKairosAgent(r *tree.Report, path string, script *tree.Node) {
+	if script != nil && kairosAgentCall.MatchString(script.Text) {
+		r.Warnf(script.Origin, path, "runs kairos-agent, which Muster's OS does not have. To detect the booted system, "+
+			"test for /run/cos/active_mode, passive_mode or recovery_mode")
 	}
 }
 
