@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/apitest"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/lab"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -85,7 +86,11 @@ func TestReleaseQuickStart_RunsAsWritten(t *testing.T) {
 		t.Log(out)
 		return err
 	})
-	l.requireShell(api.ExitOK, "muster login site.yaml --yes --timeout 2m")
+	require.Contains(t, l.requireShell(api.ExitOK, "muster login site.yaml --yes --timeout 2m"), "The site is ")
+	l.eventually(shortTimeout, "the list of nodes shows the dead master", func() error {
+		_, err := l.shell("muster nodes | grep "+string(condition.TypeNodeUnreachable), "")
+		return err
+	})
 }
 
 func TestLongLogin_PinsOnlyWhatTheOwnerConfirms(t *testing.T) {
