@@ -292,8 +292,7 @@ func DescribeSource(s roles.Source) string {
 func WriteConfiguration(w io.Writer, c Configuration) error {
 	var b printer
 	if c.Revision == nil {
-		b.line("No site-wide configuration is set, so each node uses its own file. " +
-			"Run `muster config apply FILE` to set one.")
+		b.line("Each node uses the file that it was installed with. Run `muster config apply FILE` to replace it on every node.")
 	} else {
 		b.line("Configuration %s: %s", DescribeRevision(*c.Revision), WithConditions(string(c.State), c.Conditions))
 		if c.Previous != nil {

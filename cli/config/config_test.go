@@ -127,7 +127,7 @@ func TestConfigCommands_ActOnWholeSite(t *testing.T) {
 	at := clitest.ServeFakeSite(t, s)
 	require.Equal(t, otherConfig, clitest.Run(t, "", append(at, "config", "show", "--raw")...).Stdout)
 	require.Contains(t, clitest.Run(t, "", append(at, "config", "show", "--config", clitest.WriteConfig(t, otherConfig))...).Stdout, "enabled: true # ")
-	require.Contains(t, clitest.Run(t, "", append(at, "config", "status")...).Stdout, "No site-wide configuration is set")
+	require.Contains(t, clitest.Run(t, "", append(at, "config", "status")...).Stdout, "the file that it was installed with")
 	r := clitest.Run(t, otherConfig, "--site", "berlin", "--node", "kiosk-1", "config", "apply", "--yes", "-")
 	require.Equal(t, api.ExitUsage, r.Code)
 	require.Contains(t, r.Stderr, "--node", "a file that is meant for one node must not reach the site")

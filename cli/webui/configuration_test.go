@@ -23,7 +23,7 @@ func TestConfigurationPage_ShowsStatusOverridesAndFile(t *testing.T) {
 
 	fresh := uitest.Healthy()
 	fresh.Update(func(s *uitest.Site) { s.Config.Revision = nil; s.Config.State = api.ConfigurationNone })
-	require.Contains(t, open(t, fresh.Start(t)).get("configuration").text(), "No site-wide configuration")
+	require.Contains(t, open(t, fresh.Start(t)).get("configuration").text(), "Initial configuration")
 }
 
 func TestConfigurationUndo_PreviewsBeforeApplying(t *testing.T) {
