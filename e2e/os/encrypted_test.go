@@ -5,23 +5,19 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/base64"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/e2e/internal/vm"
-	"github.com/muster-edge/muster/p2p/relay/relaytest"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
@@ -251,27 +247,6 @@ func TestEncryption_SiteKeepsRecoveryKeysAndNodeBootsAlone(t *testing.T) {
 	site[0].waitBooted(grub.SlotActive, bootTimeout)
 	require.Empty(t, site[0].bootReport().Problems)
 	requireEncrypted(t, site[0])
-}
-
-// startWitness runs a witness for the site of a cloud-config until stop is called.
-func startWitness(t *testing.T, net *vm.Network, dir, config string) (witnessSpec string, stop func()) {
-	t.Helper()
-	muster, err := musterBinary()
-	require.NoError(t, err)
-	ctx, kill := context.WithCancel(t.Context())
-	c := net.Command(ctx, muster, "relay", "--state-dir", dir, "--listen", ":4849", "--installation=-", "-o", "json")
-	installation := relaytest.Installation(t, vm.Host.String()+":4849", regexp.MustCompile(`muster1-\w+`).FindString(config))
-	c.Stdin = strings.NewReader(relaytest.Export(t, installation))
-	c.Stderr = os.Stderr
-	out, err := c.StdoutPipe()
-	require.NoError(t, err)
-	require.NoError(t, c.Start())
-	var output struct{ Witness string }
-	require.NoError(t, json.NewDecoder(out).Decode(&output))
-	return output.Witness, sync.OnceFunc(func() {
-		kill()
-		_ = c.Wait() // it was killed
-	})
 }
 
 func requireEncrypted(t *testing.T, m *machine) {

@@ -2,11 +2,16 @@ package os_test
 
 import (
 	"bufio"
+	"context"
+	"encoding/json"
 	"fmt"
 	"net"
+	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -14,6 +19,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/e2e/internal/vm"
+	"github.com/muster-edge/muster/p2p/relay/relaytest"
 )
 
 // Two masters without an uplink share all checks, in three boots. One has a dead RTC battery and a modem, and the
@@ -246,4 +252,25 @@ func TestWiFi_NodeSurvivesUpgradeAndWrongPassword(t *testing.T) {
 	require.Contains(t, l.sh("journalctl -b -1 -u muster"), condition.ConfigLostRelays.New().String())
 	l.sh("! grep -q mistaken /etc/wpa_supplicant/wpa_supplicant.conf")
 	require.Equal(t, "ok\n", l.mustRun("", l.ssh("echo ok")...))
+}
+
+// startWitness runs a witness for the site of a cloud-config until stop is called.
+func startWitness(t *testing.T, lan *vm.Network, dir, config string) (witnessSpec string, stop func()) {
+	t.Helper()
+	muster, err := musterBinary()
+	require.NoError(t, err)
+	ctx, kill := context.WithCancel(t.Context())
+	c := lan.Command(ctx, muster, "relay", "--state-dir", dir, "--listen", ":4849", "--installation=-", "-o", "json")
+	installation := relaytest.Installation(t, vm.Host.String()+":4849", regexp.MustCompile(`muster1-\w+`).FindString(config))
+	c.Stdin = strings.NewReader(relaytest.Export(t, installation))
+	c.Stderr = os.Stderr
+	out, err := c.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, c.Start())
+	var output struct{ Witness string }
+	require.NoError(t, json.NewDecoder(out).Decode(&output))
+	return output.Witness, sync.OnceFunc(func() {
+		kill()
+		_ = c.Wait() // it was killed
+	})
 }
