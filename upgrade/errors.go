@@ -8,6 +8,9 @@ var (
 	ErrBusy = errors.New("another upgrade, rollback or reset is in progress")
 	// ErrRefused means that policy forbids the operation. Options.Force overrides most refusals.
 	ErrRefused = errors.New("refused")
+	// ErrRenumbered means that the image changes the number of a user or group that owns persistent files. It comes with
+	// ErrRefused.
+	ErrRenumbered = errors.New("the image renumbers the owner of persistent files")
 	// ErrNoSpace means that a file system is too small for the image. The wrapping error gives the sizes.
 	ErrNoSpace = errors.New("not enough space")
 	// ErrContract means that the image violates the image contract.

@@ -44,6 +44,14 @@ func (b *bootState) checkUpgrade(id string, o Options) error {
 	return nil
 }
 
+// mustKeepOwners reports whether the image is refused if it renumbers the owners of persistent files. Only a new release
+// is: a machine must always be able to return to an image that has worked, to follow its site, and to be repaired.
+func (b *bootState) mustKeepOwners(id string, o Options) bool {
+	isRollback := slices.Contains(b.env.Good, id)
+	involvesRecovery := o.Recovery || b.boot.Slot == Recovery
+	return !isRollback && !involvesRecovery && !o.CatchUp && !o.Force
+}
+
 // quarantineUnbootable returns the history with the image quarantined for its violations of the image contract.
 func (b *bootState) quarantineUnbootable(id string, violations contractError, now time.Time) history {
 	reason := condition.ImageContractViolated.New("violations", string(violations))

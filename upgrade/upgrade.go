@@ -17,6 +17,7 @@ type Options struct {
 	Recovery bool   // replace recovery instead of active
 	Stage    bool   // only stage the image; a later Upgrade or Arm arms it
 	Force    bool   // override policy where that is allowed
+	CatchUp  bool   // the image is not new to the site, so it is installed even if it renumbers users
 	Progress func(image.Progress)
 	Step     func(name string) // called after every durable step
 	Inspect  func(root string) // called with the tree of an image that is written, complete and checked; may be nil
@@ -45,8 +46,8 @@ type Result struct {
 // Upgrade stages the image and arms it: the image becomes the active slot, which the next boot tries, or recovery. If
 // Upgrade fails or ctx is cancelled, the slots are unchanged. An image that was already staged remains staged.
 //
-// Errors are ErrBusy, ErrRefused (the running slot is on trial; the image is quarantined, fell back or is too old for
-// the site), ErrNoSpace, ErrContract, ErrDamaged, ErrNotBooted, and those of packages image and grub.
+// Errors are ErrBusy, ErrRefused (the running slot is on trial; the image is quarantined, fell back, is too old for the
+// site or renumbers users), ErrNoSpace, ErrContract, ErrDamaged, ErrNotBooted, and those of packages image and grub.
 func (m *Machine) Upgrade(ctx context.Context, img Image, o Options) (res Result, err error) {
 	err = m.locked("upgrade to "+displayName(img.Identity()), o, func(boot Boot, store metadataStore) error {
 		res, err = m.upgrade(ctx, img, boot, store, o)
@@ -121,6 +122,9 @@ func (m *Machine) upgrade(ctx context.Context, img Image, boot Boot, store metad
 			if errors.Is(err, ErrRefused) && o.Stage { // as above; the level never falls
 				hist := state.quarantineUnbootable(to.ID, "its feature level is below the site's", time.Now().UTC())
 				err = errors.Join(err, store.writeHistory(hist))
+			}
+			if err == nil && !wasStaged && state.mustKeepOwners(to.ID, o) {
+				err = m.checkOwners(v, boot.Image)
 			}
 			if err != nil {
 				return errors.Join(err, durable.RemoveIfExists(v.path(transitionSlot)))

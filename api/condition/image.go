@@ -30,6 +30,10 @@ var (
 		Message: "{image} has failed its digest twice at its source, and is not downloaded again: {error}.",
 		Remedy:  Advise("Push it again and run %s, or roll out another release.", resumeRollout),
 	})
+	ReleaseRenumbersUsers = define(Definition{
+		Code: "ReleaseRenumbersUsers", Type: TypeUpdateUnavailable, Severity: Warning,
+		Message: "{image} would take files away from a service: {error}.",
+	})
 	ImageUnbootable = define(Definition{
 		Code: "ImageUnbootable", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Image {image} cannot run on this machine: {error}.",

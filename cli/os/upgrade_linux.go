@@ -34,9 +34,9 @@ An interruption or power failure leaves the machine unchanged, and the download 
 on the next attempt. Ctrl-C stops the upgrade. If the session ends, the upgrade
 continues in the background (exit code 3); run the same command to reattach.
 
-The exit code is 4 if the image is quarantined or not signed by the key, a health check
-or rollback is still pending, another upgrade is in progress, or --arm finds no staged
-image.`,
+The exit code is 4 if the image is quarantined, is not signed by the key or renumbers a
+user who owns persistent files, a health check or rollback is still pending, another
+upgrade is in progress, or --arm finds no staged image.`,
 		Example: `  muster os upgrade registry.example/os:v8 --key cosign.pub --reboot
   muster os upgrade ocifile:/media/muster-os.tar
   muster os upgrade registry.example/os:v8 --stage    # download now
@@ -46,7 +46,7 @@ image.`,
 	c.Flags().BoolVar(&o.Stage, "stage", false, "write the image, but do not boot it until it is activated with --arm")
 	c.Flags().BoolVar(&arm, "arm", false, "activate the staged image for the next boot")
 	c.Flags().BoolVar(&o.Force, "force", false,
-		"install even if the image failed before, is quarantined, is too old for the site or is already installed")
+		"install even if the image failed before, is quarantined, renumbers users, is too old for the site or is already installed")
 	c.Flags().BoolVar(&reboot, "reboot", false,
 		"request a coordinated reboot afterwards (default: upgrade.reboot in the cloud-config)")
 	c.Flags().StringArrayVar(&files, "config", nil, "read this cloud-config instead of the machine's own (repeatable)")

@@ -6,6 +6,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/backoff"
+	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -35,13 +36,16 @@ func (a *Attempts) Fail(err error) {
 	}
 }
 
-// IsDue reports whether the next attempt may begin. It never may once the content has proved corrupt.
-func (a Attempts) IsDue() bool { return a.mismatches < maxMismatches && !time.Now().Before(a.RetryAt) }
+// IsDue reports whether the next attempt may begin. It never may after a [Attempts.FinalFailure].
+func (a Attempts) IsDue() bool { return a.FinalFailure("").IsZero() && !time.Now().Before(a.RetryAt) }
 
-// Corruption returns a condition if the content with this name has proved corrupt, and the zero condition otherwise.
-func (a Attempts) Corruption(name string) condition.Condition {
-	if a.mismatches < maxMismatches {
-		return condition.Condition{}
+// FinalFailure returns why another download of the content with this name would be pointless, or the zero condition.
+func (a Attempts) FinalFailure(name string) condition.Condition {
+	switch {
+	case errors.Is(a.Err, upgrade.ErrRenumbered):
+		return Condition(name, a.Err)
+	case a.mismatches >= maxMismatches:
+		return condition.ReleaseCorrupt.New("image", name, "error", Condition(name, a.Err).Args["error"])
 	}
-	return condition.ReleaseCorrupt.New("image", name, "error", Condition(name, a.Err).Args["error"])
+	return condition.Condition{}
 }

@@ -18,11 +18,12 @@ type Client struct {
 	Log *slog.Logger
 }
 
-// Stage writes an image to the staged slot. rate limits the pull in bytes per second; zero is no limit.
+// Stage writes an image to the staged slot. rate limits the pull in bytes per second; zero is no limit. catchUp is as
+// in [upgrade.Options].
 func (c Client) Stage(
-	ctx context.Context, source string, rate int64, progress func(image.Progress),
+	ctx context.Context, source string, rate int64, catchUp bool, progress func(image.Progress),
 ) (result upgrade.Result, err error) {
-	err = c.call(ctx, request{Operation: opStage, Source: source, Rate: rate}, &result, progress)
+	err = c.call(ctx, request{Operation: opStage, Source: source, Rate: rate, CatchUp: catchUp}, &result, progress)
 	return result, err
 }
 

@@ -35,6 +35,7 @@ var sentinels = map[string]error{
 	"disk-full":   unix.ENOSPC,
 	"busy":        upgrade.ErrBusy,
 	"refused":     upgrade.ErrRefused,
+	"renumbered":  upgrade.ErrRenumbered,
 	"contract":    upgrade.ErrContract,
 	"slot-full":   upgrade.ErrNoSpace,
 	"unsigned":    image.ErrUnsigned,
@@ -73,6 +74,8 @@ func Condition(version string, err error) condition.Condition {
 		return condition.StagingBusy.New("image", version, "error", text)
 	case is(upgrade.ErrContract, image.ErrPlatform):
 		return condition.ImageUnbootable.New("image", version, "error", text)
+	case is(upgrade.ErrRenumbered):
+		return condition.ReleaseRenumbersUsers.New("image", version, "error", text)
 	case is(upgrade.ErrNoSpace):
 		return condition.ImageTooLarge.New("image", version, "error", text)
 	case is(image.ErrUnsigned, image.ErrSignature):

@@ -28,6 +28,8 @@ type request struct {
 	Source    string    `json:"source,omitempty"`
 	// Rate limits the pull, in bytes per second. Zero is no limit.
 	Rate int64 `json:"rate,omitempty"`
+	// CatchUp is as in [Client.Stage].
+	CatchUp bool `json:"catch_up,omitempty"`
 	// Bundle is the digest of the bundle at Source, and Seed is as in [Client.StageApplication].
 	Bundle string `json:"bundle,omitempty"`
 	Seed   bool   `json:"seed,omitempty"`

@@ -46,7 +46,7 @@ func (s Stager) handle(ctx context.Context, line []byte, r Reporter) (any, error
 	o := image.Options{Registries: image.RegistriesFile, Rate: image.Rate(req.Rate)}
 	switch req.Operation {
 	case opStage:
-		return s.stage(ctx, req.Source, o, r)
+		return s.stage(ctx, req, o, r)
 	case opStageTarget:
 		return s.StageTarget(ctx, req.Source, o, r)
 	case opResolveTag:
@@ -61,15 +61,15 @@ func (s Stager) handle(ctx context.Context, line []byte, r Reporter) (any, error
 	return nil, fmt.Errorf("%w: unknown operation %q", ErrInvalid, req.Operation)
 }
 
-// stage writes the image that ref names to the staged slot.
-func (s Stager) stage(ctx context.Context, ref string, o image.Options, r Reporter) (upgrade.Result, error) {
+// stage writes the image that req names to the staged slot.
+func (s Stager) stage(ctx context.Context, req request, o image.Options, r Reporter) (upgrade.Result, error) {
 	if _, err := s.Machine.Booted(); err != nil {
 		return upgrade.Result{}, err
 	}
 	if err := s.applyPolicy(ctx, &o); err != nil {
 		return upgrade.Result{}, err
 	}
-	return s.Install(ctx, upgrade.Options{Source: ref, Stage: true}, o, r)
+	return s.Install(ctx, upgrade.Options{Source: req.Source, Stage: true, CatchUp: req.CatchUp}, o, r)
 }
 
 // messageWriter is the worker's [Reporter]. It ignores write errors: without a client, the worker is cancelled.

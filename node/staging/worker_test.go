@@ -126,7 +126,7 @@ func TestWorker_EnforcesTheMachinesPolicy(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			useMachine(t, c.config)
-			_, stageErr := client.Stage(t.Context(), c.source, 0, nil)
+			_, stageErr := client.Stage(t.Context(), c.source, 0, false, nil)
 			_, targetErr := client.StageTarget(t.Context(), c.source, 0)
 			_, resolveErr := client.ResolveTag(t.Context(), c.source)
 			for _, err := range []error{stageErr, targetErr, resolveErr} {
@@ -166,7 +166,7 @@ func TestWorker_StopsWhenCancelled(t *testing.T) {
 	defer registry.Close()
 	var steps []string
 	source := "oci:" + registry.Listener.Addr().String() + "/os:v2"
-	_, err := client.Stage(ctx, source, 0, func(p image.Progress) { steps = append(steps, p.Step) })
+	_, err := client.Stage(ctx, source, 0, false, func(p image.Progress) { steps = append(steps, p.Step) })
 	require.ErrorIs(t, err, context.Canceled)
 	require.NotEmpty(t, steps)
 }
@@ -190,7 +190,7 @@ func TestClient_ReportsBrokenWorkers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv(scriptEnv, c.script)
-			_, err := client.Stage(t.Context(), "oci:os:v2", 0, nil)
+			_, err := client.Stage(t.Context(), "oci:os:v2", 0, false, nil)
 			if c.err == nil {
 				require.ErrorAs(t, err, new(*process.Error))
 			} else {
@@ -207,7 +207,7 @@ func TestClient_DeliversProgressWarningsAndResult(t *testing.T) {
 	var logged strings.Builder
 	var progress []image.Progress
 	c := Client{Log: slog.New(slog.NewTextHandler(&logged, nil))}
-	result, err := c.Stage(t.Context(), "oci:os:v2", 0, func(p image.Progress) { progress = append(progress, p) })
+	result, err := c.Stage(t.Context(), "oci:os:v2", 0, false, func(p image.Progress) { progress = append(progress, p) })
 	require.NoError(t, err)
 	require.Equal(t, upgrade.Result{Slot: upgrade.Staged, ID: "2"}, result)
 	require.Equal(t, []image.Progress{{Step: "pull", Done: 1, Total: 2}}, progress)

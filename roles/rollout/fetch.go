@@ -27,10 +27,34 @@ func Fetchers(s Input) []string {
 	return slices.Concat(ids, failed)
 }
 
-// corruption returns the node's report that it has given up a download, or the zero condition.
-func (m *Machine) corruption() condition.Condition {
+// IsCatchUp reports whether a node that stages the image with this digest only follows its site: the site has accepted
+// that image, or the node has yet to reach the site's version. Such a node must not refuse the image because of its own
+// files, whereas any other may refuse a new release for the whole site.
+func (s Input) IsCatchUp(id, digest string) bool {
+	isStaged := s.State.Staged && s.State.Target.Matches(digest)
+	hasRun := slices.ContainsFunc(s.masters(), func(m *Machine) bool {
+		return m.Running.Digest == digest || m.Previous.Digest == digest
+	})
+	var versions []string // of the other masters; the digests of one version differ between platforms
+	for _, m := range s.masters() {
+		if m.ID != id && m.Running.Digest != "" {
+			versions = append(versions, m.Running.Version)
+		}
+	}
+	m := s.machine(id)
+	isBehind := m != nil && len(versions) > 0 && !slices.Contains(versions, m.Running.Version)
+	return isStaged || hasRun || isBehind
+}
+
+// IsFinalFailure reports whether a problem ends the attempts to stage a release, until a user starts or resumes a rollout.
+func IsFinalFailure(problem condition.Condition) bool {
+	return problem.Code == condition.ReleaseCorrupt || problem.Code == condition.ReleaseRenumbersUsers
+}
+
+// finalFailure returns the node's report that it has given up a download, or the zero condition.
+func (m *Machine) finalFailure() condition.Condition {
 	for _, problem := range []condition.Condition{m.Problem, m.ApplicationProblem} {
-		if problem.Code == condition.ReleaseCorrupt {
+		if IsFinalFailure(problem) {
 			return problem
 		}
 	}
@@ -40,8 +64,8 @@ func (m *Machine) corruption() condition.Condition {
 // IsStopped reports whether the rollout or a download awaits a [Resume] of the site, although it is not paused.
 func (s Input) IsStopped() bool {
 	isRollingBack := s.State.Undo && !s.State.Withdrawn
-	hasGivenUp := s.ReleaseFailure.Code == condition.ReleaseCorrupt ||
-		slices.ContainsFunc(s.Machines, func(m *Machine) bool { return !m.corruption().IsZero() })
+	hasGivenUp := IsFinalFailure(s.ReleaseFailure) ||
+		slices.ContainsFunc(s.Machines, func(m *Machine) bool { return !m.finalFailure().IsZero() })
 	return s.State.IsHalted() || isRollingBack || hasGivenUp
 }
 

@@ -73,7 +73,7 @@ func TestStaging_HaltsOnCorruptTarget(t *testing.T) {
 			s := newSimulation(1, 2, Image{Digest: "v1", Version: "v1"})
 			s.commit(Start{Target: Image{Digest: "v2", Version: "v2"}})
 			report(s.machine("w1"))
-			s.machine("w1").CorruptAttempt = s.State.Attempt
+			s.machine("w1").FailedAttempt = s.State.Attempt
 			s.commit(c.then)
 			s.commit(Next(s.Input)...)
 			require.Equal(t, c.halts, s.State.HaltReason.Has(condition.ReleaseCorrupt), name)
@@ -81,5 +81,29 @@ func TestStaging_HaltsOnCorruptTarget(t *testing.T) {
 			require.Empty(t, s.State.Quarantine)
 			require.False(t, Apply(s.State, ForgetNode{"w1"}).IsHalted(), "the halt goes with a worker that lies")
 		}
+	}
+}
+
+func TestIsCatchUp_ExemptsAllButANewRelease(t *testing.T) {
+	v0, v2 := Image{Digest: "v0", Version: "v0"}, Image{Digest: "v2", Version: "v2"}
+	for name, c := range map[string]struct {
+		change  func(s *simulation)
+		node    string
+		catchUp bool
+	}{
+		"a new release on a worker": {func(*simulation) {}, "w1", false},
+		"a new release on a master": {func(*simulation) {}, "m1", false},
+		"another platform":          {func(s *simulation) { s.machine("w1").Running.Digest = "v1-arm64" }, "w1", false},
+		"another worker runs it":    {func(s *simulation) { s.machine("w2").Running = v2 }, "w1", false},
+		"the others have staged it": {func(s *simulation) { s.commit(MarkStaged{}) }, "w1", true},
+		"a master runs it":          {func(s *simulation) { s.machine("m2").Running = v2 }, "w1", true},
+		"a master has run it":       {func(s *simulation) { s.machine("m2").Previous = v2 }, "w1", true},
+		"a joining worker":          {func(s *simulation) { s.machine("w1").Running = v0 }, "w1", true},
+		"a joining master":          {func(s *simulation) { s.machine("m1").Running = v0 }, "m1", true},
+	} {
+		s := newSimulation(3, 2, Image{Digest: "v1", Version: "v1"})
+		s.commit(Start{Target: v2})
+		c.change(s)
+		require.Equal(t, c.catchUp, s.IsCatchUp(c.node, "v2"), name)
 	}
 }

@@ -152,9 +152,9 @@ func (p *planner) planStaging() {
 			p.handleRejection(m, image)
 			return
 		}
-		// A node that finds the target corrupt later, such as a new one, must not stop what the others have staged.
-		if isCurrent := m.CorruptAttempt == p.State.Attempt; isCurrent && !p.State.Staged && !m.corruption().IsZero() {
-			p.halt(m, m.cause(m.corruption())...)
+		// A node that gives up on the target later, such as a new one, must not stop what the others have staged.
+		if isCurrent := m.FailedAttempt == p.State.Attempt; isCurrent && !p.State.Staged && !m.finalFailure().IsZero() {
+			p.halt(m, m.cause(m.finalFailure())...)
 			return
 		}
 		if conflict := p.k3sConflict(m, p.State.Target); !conflict.IsZero() {

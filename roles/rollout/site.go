@@ -120,8 +120,8 @@ type UpgradeStatus struct {
 	Staged string `json:"staged,omitempty"`
 	// Rejected is the digest of the last image that the node found faulty.
 	Rejected string `json:"rejected,omitempty"`
-	// CorruptAttempt is the [State.Attempt] in which the node has found the target corrupt, or 0.
-	CorruptAttempt uint64 `json:"corrupt_attempt,omitempty"`
+	// FailedAttempt is the [State.Attempt] in which the node has given up on the target ([IsFinalFailure]), or 0.
+	FailedAttempt uint64 `json:"failed_attempt,omitempty"`
 	// DrainedFence is the fencing token of a provisional lease under which the node has finished its drain.
 	DrainedFence uint64 `json:"drained_fence,omitempty"`
 	// RollbackReason is why the node rolled back from its last image.

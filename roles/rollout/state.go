@@ -21,7 +21,7 @@ type State struct {
 	// History lists the recent targets, with the current one last.
 	History []HistoryEntry `json:"history,omitempty"`
 	// Attempt counts how often a rollout was started or resumed. That is how a user asks for another download of content
-	// that has proved corrupt.
+	// that a node has given up on.
 	Attempt uint64 `json:"attempt,omitempty"`
 	// Staged means that the target is staged on every machine that can stage it.
 	// No upgrade restart begins before that.

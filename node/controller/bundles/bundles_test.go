@@ -168,7 +168,7 @@ func TestFetcher_DoesNotDownloadCorruptBundleAgainUnasked(t *testing.T) {
 		require.Equal(t, 2, n.attempts)
 		var f site.Facts
 		n.fetch.ReportFacts(&f)
-		require.Equal(t, n.state.Attempt, f.Rollout.CorruptAttempt)
+		require.Equal(t, n.state.Attempt, f.Rollout.FailedAttempt)
 
 		n.state, n.broken = rollout.Apply(n.state, rollout.Resume{}), nil
 		_, facts := n.run()

@@ -30,7 +30,7 @@ import (
 
 // Stager writes an OS image to the staged slot, and an application to the bundle store; [staging.Client] implements it.
 type Stager interface {
-	Stage(ctx context.Context, source string, rate int64, progress func(image.Progress)) (upgrade.Result, error)
+	Stage(ctx context.Context, source string, rate int64, catchUp bool, progress func(image.Progress)) (upgrade.Result, error)
 	StageApplication(ctx context.Context, a rollout.Application, seed bool, rate int64, progress func(image.Progress)) error
 }
 
@@ -75,6 +75,8 @@ type job struct {
 	// isTarget means that the rollout needs it, and attempt is [rollout.State.Attempt].
 	isTarget bool
 	attempt  uint64
+	// catchUp is the result of [rollout.Input.IsCatchUp] for an OS image.
+	catchUp bool
 
 	failures staging.Attempts
 }
@@ -122,7 +124,7 @@ func (f *Fetcher) nextJob(s *site.Snapshot) (next *job) {
 }
 
 func (j *job) isSame(other *job) bool {
-	return j.NextImage == other.NextImage && j.attempt == other.attempt
+	return j.NextImage == other.NextImage && j.attempt == other.attempt && j.catchUp == other.catchUp
 }
 
 // applicationJobs returns the applications that this node lacks.
@@ -203,11 +205,11 @@ func (f *Fetcher) finish(j *job, err error) {
 
 // problem returns why the last attempt failed, or the zero condition.
 func (j *job) problem() condition.Condition {
-	switch err, corruption := j.failures.Err, j.failures.Corruption(j.version); {
+	switch err, final := j.failures.Err, j.failures.FinalFailure(j.version); {
 	case err == nil, j.prefetch:
 		return condition.Condition{}
-	case !corruption.IsZero():
-		return corruption
+	case !final.IsZero():
+		return final
 	case !j.application.IsZero():
 		return condition.ApplicationStagingFailed.New("version", j.version, "error", err)
 	case errors.Is(err, errNoSource):
@@ -262,14 +264,14 @@ func (f *Fetcher) ApplicationStatus(a rollout.Application) (problem, activity co
 	return problem, activity
 }
 
-// ReportFacts adds whether the node has found the rollout's target corrupt. That can change during a run, which may
+// ReportFacts adds whether the node has given up on the rollout's target. That can change during a run, which may
 // take hours.
 func (f *Fetcher) ReportFacts(facts *site.Facts) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, j := range f.jobs {
-		if j.isTarget && j.problem().Code == condition.ReleaseCorrupt {
-			facts.Rollout.CorruptAttempt = j.attempt
+		if j.isTarget && rollout.IsFinalFailure(j.problem()) {
+			facts.Rollout.FailedAttempt = j.attempt
 		}
 	}
 }

@@ -26,7 +26,8 @@ func (f *Fetcher) imageJobs(s *site.Snapshot) []*job {
 	if !f.Assessor.IsSettled() && f.Assessor.Verdict() != api.VerdictGood {
 		return nil
 	}
-	at := rollout.MachineProgress(s.Rollout(time.Now()), string(s.Self))
+	now := s.Rollout(time.Now())
+	at := rollout.MachineProgress(now, string(s.Self))
 	if at.Step == rollout.Restarting && f.hasRolledBackFrom(at.Image.Digest) {
 		return nil // the node keeps its lease until it is healthy, but the image is not lost
 	}
@@ -41,6 +42,7 @@ func (f *Fetcher) imageJobs(s *site.Snapshot) []*job {
 	if j.Digest == "" || f.Inventory.Has(j.Digest) {
 		return nil
 	}
+	j.catchUp = now.IsCatchUp(string(s.Self), j.Digest)
 	return []*job{j}
 }
 
@@ -68,7 +70,7 @@ func (f *Fetcher) stageImage(ctx context.Context, j *job) error {
 	if j.Source == "" {
 		return errNoSource
 	}
-	result, err := f.Stager.Stage(ctx, j.Source, j.LimitRate, f.showProgress)
+	result, err := f.Stager.Stage(ctx, j.Source, j.LimitRate, j.catchUp, f.showProgress)
 	if err != nil {
 		return err
 	}

@@ -117,7 +117,7 @@ func (o siteObject) buildStatus(site rollout.Input, applied revision, problem co
 	switch untrusted := o.untrustedReason(applied); {
 	case !untrusted.IsZero():
 		stalled, reason, message = "True", reasonUnconfirmed, untrusted.String()
-	case problem.Code == condition.ReleaseCorrupt:
+	case rollout.IsFinalFailure(problem):
 		stalled, reason, message = "True", reasonUnavailable, problem.Report(site.Name).Text()
 	case !problem.IsZero():
 		reconciling, reason, message = "True", reasonUnavailable, problem.String()

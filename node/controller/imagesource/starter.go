@@ -42,10 +42,8 @@ func (r *starter) start(
 	if id := fmt.Sprintf("%.16x", sha256.Sum256(what)); id != r.id {
 		*r = starter{id: id}
 	}
-	isRecorded := func(code condition.Code) bool {
-		return settings.FailedStart == r.id && settings.ReleaseFailure.Code == code
-	}
-	if isRecorded(condition.ReleaseCorrupt) {
+	isRecorded := settings.FailedStart == r.id
+	if isRecorded && rollout.IsFinalFailure(settings.ReleaseFailure) {
 		return settings.ReleaseFailure, nil
 	}
 	if r.attempts.IsDue() {
@@ -58,9 +56,9 @@ func (r *starter) start(
 		env.Log.Warn("cannot start the release", "error", err)
 		r.attempts.Fail(err)
 	}
-	failure := condition.First(r.attempts.Corruption(source), startFailure(r.attempts.Err)).Bounded(rollout.MaxReasonLength)
+	failure := condition.First(r.attempts.FinalFailure(source), startFailure(r.attempts.Err)).Bounded(rollout.MaxReasonLength)
 	isLasting := r.attempts.Count >= attemptsBeforeHalt || failure.Code != condition.ReleaseStartFailed
-	if !isLasting || isRecorded(failure.Code) {
+	if !isLasting || (isRecorded && settings.ReleaseFailure.Code == failure.Code) {
 		return failure, nil
 	}
 	record, _, err := roles.Read[roles.Settings](s.View, roles.KeySettings)

@@ -186,7 +186,7 @@ func (r *fixture) step(effect func()) error {
 
 func (r *fixture) NextImage(*site.Snapshot) site.NextImage { return r.next }
 
-func (r *fixture) Stage(_ context.Context, source string, _ int64, _ func(image.Progress)) (upgrade.Result, error) {
+func (r *fixture) Stage(_ context.Context, source string, _ int64, _ bool, _ func(image.Progress)) (upgrade.Result, error) {
 	id, exists := r.sources[source]
 	if !exists {
 		return upgrade.Result{}, image.ErrNotFound
@@ -201,7 +201,7 @@ func (r *fixture) StageApplication(context.Context, rollout.Application, bool, i
 // failingStager reports some progress, and fails with the function's error.
 type failingStager func() error
 
-func (s failingStager) Stage(_ context.Context, _ string, _ int64, show func(image.Progress)) (upgrade.Result, error) {
+func (s failingStager) Stage(_ context.Context, _ string, _ int64, _ bool, show func(image.Progress)) (upgrade.Result, error) {
 	show(image.Progress{Step: "pull"})
 	return upgrade.Result{}, s()
 }
@@ -686,10 +686,33 @@ func TestFetcher_CorruptImageHaltsRolloutUntilItIsResumed(t *testing.T) {
 	})
 }
 
+func TestFetcher_RenumberingImageHaltsRolloutBeforeAnyReboot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		r.runUntil("a good image", r.assessor.IsSettled)
+		tries := 0
+		r.fetch.Stager = failingStager(func() error {
+			tries++
+			return upgrade.ErrRenumbered
+		})
+		r.decide(target)
+		for range 200 {
+			r.advance()
+		}
+		require.Equal(t, []condition.Code{condition.ReleaseRenumbersUsers}, r.state().HaltReason.Codes())
+		require.Equal(t, 1, tries, "unpacking it again would only wear the disk")
+		require.Equal(t, v1, r.boot.Image)
+
+		r.fetch.Stager = r // the files are gone
+		r.decide(rollout.Resume{})
+		r.runUntil("the target", func() bool { return r.boot.Image == v2 })
+	})
+}
+
 // idleStager succeeds without staging anything.
 type idleStager struct{ *fixture }
 
-func (s idleStager) Stage(_ context.Context, source string, _ int64, _ func(image.Progress)) (upgrade.Result, error) {
+func (s idleStager) Stage(_ context.Context, source string, _ int64, _ bool, _ func(image.Progress)) (upgrade.Result, error) {
 	return upgrade.Result{Slot: upgrade.Active, ID: s.sources[source], Unchanged: true}, nil
 }
 
