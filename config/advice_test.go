@@ -30,7 +30,7 @@ func TestAdvice_NeverRepeatsFormatOfSecondDisk(t *testing.T) {
 		require.NotRegexp(t, "initramfs|boot stage|runcmd", advice)
 	}
 	require.Contains(t, warningsByKey(t, "stages:\n  initramfs"+steps)["stages.initramfs[0].commands[0]"], "data_disk")
-	require.Empty(t, warningsByKey(t, testSite+"data_disk: {path: /data}\ninstall: {bind_mounts: [/data]}"))
+	require.Empty(t, warningsByKey(t, testSite+"data_disk: {path: /var/lib/longhorn}"))
 }
 
 // Another published file has its K3s settings in a file that the installer writes.

@@ -5,32 +5,26 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-edge/muster/config/stagespec"
-	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
-// DataDisk declares a second disk for the data of workloads (docs/guides/data-disk.md).
+// DataDisk declares a second disk for the volumes of pods (docs/guides/data-disk.md).
 type DataDisk struct {
 	Path   string // the mount point; empty: no data disk
 	Device string // "auto", or a path in /dev/disk with optional * wildcards
 }
 
-// storagePaths are the usual mount points of a data disk. They persist without install.bind_mounts.
-var storagePaths = []string{upstream.StorageDir, "/var/lib/longhorn"}
+// longhornDir is Longhorn's default data path.
+const longhornDir = "/var/lib/longhorn"
 
-// systemPaths are in use before the data disk is mounted, or hold state that a reset must erase.
-var systemPaths = []string{"/etc", "/home", "/root", "/usr", "/var/lib/kubelet", "/var/lib/rancher", "/var/log"}
-
+// checkDataPath accepts only the paths of pods' volumes. The agent mounts the disk, and holds only K3s back until then. A
+// service of the host would start without the disk, and write to files that the agent moves.
 func checkDataPath(text string) string {
-	overlaps := func(dir string) bool { return stagespec.Overlap(text, dir) }
-	switch {
-	case !path.IsAbs(text) || path.Clean(text) != text || text == "/":
-		return "must be an absolute path without a trailing slash, such as /var/lib/longhorn"
-	case !slices.Contains(storagePaths, text) && slices.ContainsFunc(systemPaths, overlaps):
-		return "must not be a directory of the OS or of Kubernetes; for local volumes, use " + upstream.StorageDir
+	if text == upstream.StorageDir || text == longhornDir {
+		return ""
 	}
-	return ""
+	return "must be " + upstream.StorageDir + " for local volumes, or " + longhornDir + "; for a service of the host, " +
+		"use install.bind_mounts or VOLUMES (see docs/guides/data-disk.md)"
 }
 
 func checkDataDevice(text string) string {
@@ -43,14 +37,10 @@ func checkDataDevice(text string) string {
 func (r rules) checkDataDisk() {
 	const key, device = "data_disk.path", "data_disk.device"
 	c := r.config
-	mounts := c.root.Get("install").Get("bind_mounts")
-	isBound := mounts != nil && slices.ContainsFunc(mounts.Items, func(n *tree.Node) bool { return n.Text == c.DataDisk.Path })
 	switch {
 	case c.DataDisk.Path == "" && r.isSet(device):
 		r.Errorf(c.Origin(device), device, "requires %s", key)
 	case c.DataDisk.Path == "":
-	case !isBound && !slices.Contains(storagePaths, c.DataDisk.Path):
-		r.Errorf(c.Origin(key), key, "must also be in install.bind_mounts, so that a machine without the disk keeps its data")
 	case c.Install.Device != "auto" && !strings.HasPrefix(c.Install.Device, "/dev/disk/"):
 		r.Warnf(c.Origin("install.device"), "install.device", "a machine with a data disk will not install, because this "+
 			"name can mean either disk; use auto for the smallest empty disk, or a path such as /dev/disk/by-id/nvme-ACME_*")

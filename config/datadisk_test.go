@@ -12,14 +12,12 @@ func TestDataDisk_RejectsUnsafeSettings(t *testing.T) {
 	for text, want := range map[string]string{
 		"{path: /var/lib/longhorn}": "",
 		"{path: /var/lib/rancher/k3s/storage, device: /dev/disk/by-id/nvme-*}": "",
-		"{path: /var/data}\ninstall.bind_mounts: [/var/data]":                  "",
-		"{path: /var/data}":                                     "install.bind_mounts",
-		"{path: /var/lib/longhorn/..}":                          "absolute path",
-		"{path: /var/lib/rancher}":                              "directory of the OS",
-		"{path: /var}":                                          "directory of the OS",
-		"{device: auto}":                                        "requires data_disk.path",
-		"{path: /var/lib/longhorn, device: /dev/sdb}":           "can change",
-		"{path: /var/lib/longhorn}\n" + encryptionOn + adminAnn: "",
+		"{path: /var/data}\ninstall.bind_mounts: [/var/data]":                  "use install.bind_mounts or VOLUMES",
+		"{path: /var/lib/longhorn/..}":                                         "must be /var/lib/rancher/k3s/storage",
+		"{path: /var/lib/rancher}":                                             "must be /var/lib/rancher/k3s/storage",
+		"{device: auto}":                                                       "requires data_disk.path",
+		"{path: /var/lib/longhorn, device: /dev/sdb}":                          "can change",
+		"{path: /var/lib/longhorn}\n" + encryptionOn + adminAnn:                "",
 	} {
 		_, _, err := ParseSite("site.yaml", []byte("#cloud-config\ndata_disk: "+text))
 		if want == "" {
@@ -57,12 +55,14 @@ p2p: {network_token: x, auto: {enable: true, ha: {enable: true, master_nodes: 2}
 		_, warnings, err := Parse("kairos.yaml", []byte(site+text), nil)
 		require.Contains(t, fmt.Sprint(warnings, err), "data_disk", text)
 	}
-	const advised = site + "data_disk: {path: /var/data}"
+	_, _, err := Parse("kairos.yaml", []byte(site+"data_disk: {path: /var/data}"), nil)
+	require.ErrorContains(t, err, "/var/lib/rancher/k3s/storage")
+	const advised = site + "data_disk: {path: /var/lib/rancher/k3s/storage}"
 	_, warnings, err := Parse("kairos.yaml", []byte(advised), nil)
 	require.NoError(t, err)
 	require.Contains(t, fmt.Sprint(warnings), "install.device", "/dev/sda can be either disk")
 	c, warnings, err := Parse("kairos.yaml", []byte(strings.Replace(advised, "/dev/sda", "auto", 1)), nil)
 	require.NoError(t, err)
 	require.Empty(t, warnings)
-	require.Equal(t, DataDisk{Path: "/var/data", Device: "auto"}, c.DataDisk)
+	require.Equal(t, DataDisk{Path: "/var/lib/rancher/k3s/storage", Device: "auto"}, c.DataDisk)
 }

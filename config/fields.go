@@ -77,7 +77,7 @@ var blocks = []Block{
 	{"applications", "The charts of the site's bundle."},
 	{"notify", "Notifications. Use the same values on all nodes; each event is sent once. See " +
 		"[Monitoring](../guides/monitoring.md)."},
-	{"data_disk", "A second disk for the data of workloads. See [Add a data disk](../guides/data-disk.md)."},
+	{"data_disk", "A second disk for the volumes of pods. See [Add a data disk](../guides/data-disk.md)."},
 	{"install", "Unattended [installation](../guides/install.md). `partitions` and `grub_options` also apply to " +
 		"`muster deploy disk` and `muster os install`. After installation, only `encrypted_partitions` has an effect."},
 }
@@ -596,8 +596,8 @@ var musterFields = []Field{
 
 	{
 		Key: "data_disk.path", KairosNote: "Muster only.",
-		Description: "Where the disk is mounted: `/var/lib/rancher/k3s/storage`, `/var/lib/longhorn`, or a path in " +
-			"`install.bind_mounts`. A machine without such a disk keeps the path on its system disk.",
+		Description: "Where the disk is mounted: `/var/lib/rancher/k3s/storage` for local volumes, or " +
+			"`/var/lib/longhorn`. A machine without such a disk keeps the path on its system disk.",
 		check: checkDataPath, impact: dataDiskImpact, target: func(c *Config) any { return &c.DataDisk.Path },
 	},
 	{

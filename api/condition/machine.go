@@ -102,6 +102,11 @@ var (
 		Message: "The data disk is still mounted on {path}, which data_disk.path no longer names.",
 		Remedy:  Advise("Confirm the new path with %s, or stop using the disk with %s.", chooseDataDisk, useNoDataDisk),
 	})
+	DataDiskNotGrown = define(Definition{
+		Code: "DataDiskNotGrown", Type: TypeConfigDrift, Severity: Warning,
+		Message: "The data disk's file system cannot grow to the size of its disk: {error}.",
+		Remedy:  Advise("%s has the kernel's reason.", InShell.Run("journalctl -k")),
+	})
 	DataDiskAwaitsReboot = define(Definition{
 		Code: "DataDiskAwaitsReboot", Type: TypeConfigDrift, Severity: Warning,
 		Message: "A change of the data disk takes effect at the next boot.",

@@ -18,7 +18,7 @@ const dataDiskConfig = `  boot:
     - if: test -e /usr/local/unplug
       commands: ["cat /usr/local/unplug >/sys/bus/virtio/drivers/virtio_blk/unbind"]
 data_disk:
-  path: /var/lib/owner
+  path: /var/lib/longhorn
 `
 
 func TestDataDisk_SurvivesRebootAndUpgrade(t *testing.T) {
@@ -28,19 +28,19 @@ func TestDataDisk_SurvivesRebootAndUpgrade(t *testing.T) {
 	system := newOverlay(t, bareSystem.disk(t, testName(t), siteConfig(t, 1, false)+dataDiskConfig))
 	m := startMachine(t, vm.Options{Disk: system, ExtraDisks: []string{second}})
 	waitMounted := func() (device string) {
-		m.waitOutput(bootTimeout, "findmnt -no LABEL /var/lib/owner", "MUSTER_DATA")
-		return m.sh("findmnt -no SOURCE /var/lib/owner | tail -n 1")
+		m.waitOutput(bootTimeout, "findmnt -no LABEL /var/lib/longhorn", "MUSTER_DATA")
+		return m.sh("findmnt -no SOURCE /var/lib/longhorn | tail -n 1")
 	}
 	requireSales := func() {
 		waitMounted()
-		require.Equal(t, "sales", m.sh("cat /var/lib/owner/till.db"))
+		require.Equal(t, "sales", m.sh("cat /var/lib/longhorn/till.db"))
 	}
 
 	t.Log("first boot")
 	device := waitMounted()
 	m.waitReady()
 	m.waitGood()
-	m.sh("echo sales >/var/lib/owner/till.db")
+	m.sh("echo sales >/var/lib/longhorn/till.db")
 	require.Contains(t, m.sh("muster os reset --dry-run 2>&1"), "data disk is not erased")
 	require.Contains(t, m.sh("muster os reset --erase --dry-run 2>&1"), "data disk is not erased")
 
@@ -49,10 +49,14 @@ func TestDataDisk_SurvivesRebootAndUpgrade(t *testing.T) {
 	m.reboot()
 	m.waitBooted("active", bootTimeout)
 	m.waitOutput(bootTimeout, whyCommand, string(condition.DataDiskMissing))
-	m.sh("! touch /var/lib/owner/till.db")
+	m.sh("! touch /var/lib/longhorn/till.db")
 	m.sh("cat /usr/local/unplug >/sys/bus/virtio/drivers/virtio_blk/bind && rm /usr/local/unplug")
 	requireSales()
 	m.waitReady()
+
+	t.Log("a larger disk")
+	enlargeDataDisk(m, second)
+	requireSales()
 
 	t.Log("an upgrade")
 	m.upgrade(bareSystem.push(t, "v2"))
@@ -74,14 +78,24 @@ func TestDataDisk_SurvivesRebootAndUpgrade(t *testing.T) {
 	requireSales()
 	choose(device + " --wipe")
 	waitMounted()
-	m.sh("test ! -e /var/lib/owner/till.db")
+	m.sh("test ! -e /var/lib/longhorn/till.db")
 	choose("none")
-	m.sh("touch /var/lib/owner/till.db && ! findmnt " + device)
+	m.sh("touch /var/lib/longhorn/till.db && ! findmnt " + device)
+}
+
+// enlargeDataDisk enlarges a data disk of 2 GiB while the machine is off, and waits until its file system has grown.
+func enlargeDataDisk(m *machine, disk string) {
+	m.t.Helper()
+	m.powerOff()
+	runCommand(m.t, "qemu-img", "resize", "-q", disk, "4G")
+	m.powerOn()
+	m.waitOutput(bootTimeout, "findmnt -no LABEL,SIZE /var/lib/longhorn | tr -s ' '", "MUSTER_DATA 3.")
+	m.waitReady()
 }
 
 // stopAndForget returns a script that stops the agent, and makes the mounted data disk unknown to it.
 func stopAndForget(device string) string {
-	return "systemctl stop muster && umount " + device + " && chattr -i /var/lib/owner && " +
+	return "systemctl stop muster && umount " + device + " && chattr -i /var/lib/longhorn && " +
 		"rm /run/muster/data-disk.in-use /usr/local/.muster/data-disk.json /usr/local/.muster/spare/data-disk.json@*"
 }
 
@@ -96,11 +110,11 @@ func TestDataDisk_IsEncryptedWithSystemDisk(t *testing.T) {
 	marker := rand.Text()
 	waitMounted := func() {
 		m.waitReady()
-		m.waitOutput(bootTimeout, "findmnt -no SOURCE /var/lib/owner", mapping)
+		m.waitOutput(bootTimeout, "findmnt -no SOURCE /var/lib/longhorn", mapping)
 	}
 	requireMarkers := func() {
 		waitMounted()
-		require.Equal(t, marker, m.sh("head -n 1 /var/lib/owner/till.db"))
+		require.Equal(t, marker, m.sh("head -n 1 /var/lib/longhorn/till.db"))
 		require.Equal(t, marker, m.sh("head -n 1 /usr/local/till.db"))
 	}
 
@@ -108,13 +122,13 @@ func TestDataDisk_IsEncryptedWithSystemDisk(t *testing.T) {
 	waitMounted()
 	m.waitGood()
 	requireEncrypted(t, m)
-	m.sh("yes " + marker + " | head -c 1M >/usr/local/till.db && cp /usr/local/till.db /var/lib/owner/ && sync")
+	m.sh("yes " + marker + " | head -c 1M >/usr/local/till.db && cp /usr/local/till.db /var/lib/longhorn/ && sync")
 	key, err := process.Pipe(t.Context(), m.sh("cat /oem/muster-disk/recovery.age")+"\n", "age", "-d", "-i", owner)
 	require.NoError(t, err)
 	require.Contains(t, m.sh("muster os reset --dry-run 2>&1"), "needs this machine's recovery key")
 
-	t.Log("a reboot")
-	m.reboot()
+	t.Log("a reboot, with a larger disk")
+	enlargeDataDisk(m, second)
 	requireMarkers()
 
 	t.Log("an upgrade")

@@ -88,34 +88,45 @@ func resizePartition(disk *os.File, number int32, g growPlan) error {
 
 // resize grows the mounted file system to its device.
 func (m *machine) resize(device, target string) error {
+	wholeDevice := func(size uint64) uint64 { return size }
+	size, err := GrowFileSystem(device, target, wholeDevice, m.watchdog.ping)
+	if size > 0 {
+		m.logf("grew the file system on %s to %d MiB", device, size>>20)
+	}
+	return err
+}
+
+// GrowFileSystem grows the ext4 file system on device, which is mounted on target, and returns its new size in bytes, or 0
+// if it has not grown. usable maps the device's size to the wanted one. step is called before each increment. The kernel
+// journals the change, so the power may fail at any time.
+func GrowFileSystem(device, target string, usable func(size uint64) uint64, step func()) (uint64, error) {
 	f, err := os.Open(device)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	defer f.Close()
 	s, ok := readExt(f)
 	size, err := f.Seek(0, 2)
 	if err != nil || !ok {
-		return errors.Join(err, fmt.Errorf("%s: %w", device, errFileSystem))
+		return 0, errors.Join(err, fmt.Errorf("%s: %w", device, errFileSystem))
 	}
-	blocks := uint64(size) / s.blockSize
+	blocks := usable(uint64(size)) / s.blockSize
 	if blocks <= s.blocks || (blocks-s.blocks)*s.blockSize < gptSlack {
-		return nil
+		return 0, nil
 	}
 	dir, err := os.Open(target)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	defer dir.Close()
 	for now := s.blocks; now < blocks; {
-		m.watchdog.ping()
+		step()
 		now = min(blocks, now+growStep/s.blockSize)
 		if _, _, e := unix.Syscall(unix.SYS_IOCTL, dir.Fd(), ext4IOCResize, uintptr(unsafe.Pointer(&now))); e != 0 {
-			return fmt.Errorf("grow the file system on %s to %d blocks: %w", device, now, e)
+			return 0, fmt.Errorf("grow the file system on %s to %d blocks: %w", device, now, e)
 		}
 	}
-	m.logf("grew the file system on %s to %d MiB", device, blocks*s.blockSize>>20)
-	return nil
+	return blocks * s.blockSize, nil
 }
 
 // ReadSysfsUint reads a numeric sysfs attribute of a block device, given by name or by path.

@@ -84,8 +84,9 @@ func New(m *upgrade.Machine, stateDir string) *Manager {
 func (m *Manager) runPath(suffix string) string { return filepath.Join(m.runDir, "data-disk."+suffix) }
 
 // Ensure mounts the data disk, if the machine has one. path and device are the keys of data_disk; path is empty if that
-// is not set. Pods may start unless it returns an error, or a condition of that severity. From then on it only observes
-// until the next boot, because a running pod would keep writing to the directory under a new mount.
+// is not set. Pods may start unless it returns an error, or a condition of that severity. From then on it mounts nothing
+// until the next boot, because a running pod would keep writing to the directory under a new mount. It grows the file
+// system whenever the disk has grown.
 func (m *Manager) Ensure(ctx context.Context, path, device string) (condition.Condition, error) {
 	unlock, err := flock.LockBrief(m.runPath("lock"))
 	if err != nil {
@@ -123,6 +124,11 @@ func (m *Manager) ensure(ctx context.Context, configured, device string, isInUse
 		problem, err = m.findAndMount(ctx, r, observation{
 			uuid: r.UUID, device: device, path: path, hasFiles: hasFiles(path), isImmutable: isImmutable(path), isInUse: isInUse,
 		})
+	}
+	if isMounted := r.UUID != "" && uuidAt(path) == r.UUID; isMounted && problem.IsZero() {
+		if err := grow(path); err != nil {
+			problem = condition.DataDiskNotGrown.New("error", err)
+		}
 	}
 	if path != configured {
 		problem = condition.First(problem, condition.DataDiskNotConfigured.New("path", path))

@@ -355,3 +355,24 @@ func TestChoose_RefusesDiskThatIsBusyOrNotLocal(t *testing.T) {
 	m.boot("")
 	m.requireSalesOnDisk()
 }
+
+// Some containers lack the capability to resize a mounted file system. The request must then be reported, and pods start.
+func TestEnsure_GrowsFileSystemWithItsDisk(t *testing.T) {
+	m := newMachineWithSales(t)
+	blocks := func() string { return m.sh(`dumpe2fs -h "$1" 2>/dev/null | sed -n 's/^Block count: *//p'`, m.disks[0]) }
+	require.Equal(t, "261888", blocks(), "all but the marker's MiB")
+
+	m.sh(`truncate -s 4G "$(losetup -nO BACK-FILE "$1")"; losetup -c "$1"`, m.disks[0])
+	const wanted = "1015808" // whole block groups, clear of the marker
+	problem, err := m.Ensure(t.Context(), m.path, "auto")
+	require.NoError(t, err)
+	if mayResize, _ := unix.PrctlRetInt(unix.PR_CAPBSET_READ, unix.CAP_SYS_RESOURCE, 0, 0, 0); mayResize == 1 {
+		require.Zero(t, problem)
+		require.Equal(t, wanted, blocks())
+	} else {
+		require.Equal(t, condition.DataDiskNotGrown, problem.Code)
+		require.Equal(t, condition.Warning, problem.Code.Severity())
+		require.Contains(t, problem.String(), wanted)
+	}
+	m.requireSalesOnDisk()
+}

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/internal/host"
+	"github.com/muster-edge/muster/upgrade/boot"
 )
 
 // deviceOf returns the number of the device that holds dir, or 0 if dir cannot be examined.
@@ -33,6 +34,19 @@ func backingDevice(sys string) string {
 		return ""
 	}
 	return "/dev/" + filepath.Base(target)
+}
+
+// grow extends the file system that is mounted on dir, if its disk has been enlarged.
+func grow(dir string) error {
+	// The file system must not reach the last sector, where the contents of a file could pass for a marker. ext4 would
+	// drop a short last block group, and so never have the wanted size.
+	const blockGroup = 128 * mib
+	usable := func(size uint64) uint64 { return (size - mib) / blockGroup * blockGroup }
+	volume, err := os.Readlink(host.BlockDevice(deviceOf(dir)))
+	if err == nil {
+		_, err = boot.GrowFileSystem("/dev/"+filepath.Base(volume), dir, usable, func() {})
+	}
+	return err
 }
 
 // unmount also removes dir, which unmounts it in the mount namespaces that were created meanwhile.
