@@ -33,6 +33,9 @@ func NewCommand() *cobra.Command {
 	return parent
 }
 
+// minUnchunkedBytes is the smallest needless download that is worth a note.
+const minUnchunkedBytes = 1 << 20
+
 func newCheckCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "check IMAGE", Args: cobra.ExactArgs(1),
@@ -41,8 +44,9 @@ func newCheckCommand() *cobra.Command {
 init, agent, os-release and boot loader. It must not contain an identity, such as SSH host
 keys. Each problem is printed on one line, and the exit code is 1.
 
-Notes do not fail the check. They name shared passwords, and the files that a persistent
-path would hide. --config adds the paths of install.bind_mounts and of layout files.
+Notes do not fail the check. They name shared passwords, layers without delta updates,
+and the files that a persistent path would hide. --config adds the paths of
+install.bind_mounts and of layout files.
 
 The check only reads files; to boot the image, use ` + "`muster image try`" + `. Images other
 than dir: are unpacked in TMPDIR, which requires root.`,
@@ -83,6 +87,11 @@ than dir: are unpacked in TMPDIR, which requires root.`,
 			}
 		}
 		notes := contract.Notes(root, staging.Layout(cfg))
+		if size := img.UnchunkedBytes(); size >= minUnchunkedBytes {
+			notes = append(notes, contract.Note{Path: img.ref, Reason: fmt.Sprintf("has %s of layers that nodes download "+
+				"whole for every release; run `muster image convert %s --out converted`, and publish the result",
+				progress.FormatBytes(size), img.ref)})
+		}
 		missing := contract.Check(root, img.options.Platform)
 		img.progress.Close()
 		return reportCheck(c, img, missing, notes)

@@ -3,9 +3,18 @@ package image
 import (
 	"encoding/json"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"regexp"
+	"runtime"
+	"strings"
 	"testing"
 
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/empty"
+	"github.com/google/go-containerregistry/pkg/v1/layout"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
@@ -87,6 +96,32 @@ stages:
 	for _, name := range files {
 		require.Regexp(t, "(?m)^note: .* "+name, r.Stdout)
 	}
+}
+
+func TestImageCheck_NotesWholeDownloadUntilImageIsConverted(t *testing.T) {
+	systemtest.Needs(t, "root")
+	root := imagetest.Tree(t, "v2")
+	t.Chdir(t.TempDir())
+	out, err := exec.Command("tar", "-C", root, "-cf", "root.tar", ".").CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	layer, err := tarball.LayerFromFile("root.tar")
+	require.NoError(t, err)
+	built, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: "linux", Architecture: runtime.GOARCH})
+	require.NoError(t, err)
+	built, err = mutate.AppendLayers(built, layer)
+	require.NoError(t, err)
+	dir, err := layout.Write("built", empty.Index)
+	require.NoError(t, err)
+	require.NoError(t, dir.AppendImage(built))
+
+	r := clitest.Run(t, "", "image", "check", "ocifile:built")
+	require.Equal(t, api.ExitOK, r.Code, r.Stdout+r.Stderr)
+	t.Log(r.Stdout)
+	remedy := regexp.MustCompile("(?m)^note: .*download whole.*`muster (.*)`").FindStringSubmatch(r.Stdout)
+	require.NotNil(t, remedy, r.Stdout)
+	r = clitest.Run(t, "", strings.Fields(remedy[1])...)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
+	require.Equal(t, "ocifile:converted: passed\n", clitest.Run(t, "", "image", "check", "ocifile:converted").Stdout)
 }
 
 func TestImageCommands_ReportInvalidInput(t *testing.T) {

@@ -34,7 +34,7 @@ echo 1 >$portal/enable
 iscsiadm --mode discovery --type sendtargets --portal 127.0.0.1 --login
 udevadm wait --timeout 60 /dev/disk/by-path/ip-127.0.0.1:3260-iscsi-$name-lun-0`
 
-// buildContainerfile builds version v2 from a Containerfile with buildah, and pushes it. The build argument MUSTER is
+// buildContainerfile builds version v2 from a Containerfile with buildah, converts it and pushes it. The build argument MUSTER is
 // the small test image.
 func buildContainerfile(t *testing.T, context, containerfile string) pushedImage {
 	t.Helper()
@@ -45,10 +45,13 @@ func buildContainerfile(t *testing.T, context, containerfile string) pushedImage
 	require.NoError(t, os.Symlink(bareSystem.image(t).layout, dir+"/muster"))
 	build := exec.CommandContext(t.Context(), "buildah", "--root", dir+"/storage", "--runroot", dir+"/run",
 		"--storage-driver", "vfs", "build", "--isolation", "chroot", "--file", dir+"/Containerfile",
-		"--build-arg", "MUSTER=oci:muster", "--build-arg", "VERSION=v2", "--tag", "oci:"+dir+"/layout", context)
+		"--build-arg", "MUSTER=oci:muster", "--build-arg", "VERSION=v2", "--tag", "oci:"+dir+"/built", context)
 	build.Dir = dir
 	out, err := build.CombinedOutput()
 	require.NoError(t, err, "%s", out)
+	muster, err := musterBinary()
+	require.NoError(t, err)
+	runCommand(t, muster, "image", "convert", "ocifile:"+dir+"/built", "--out", dir+"/layout")
 	return pushImage(t, loadImage(t, dir+"/layout"), strings.ToLower(testName(t))+":v2", "v2")
 }
 
@@ -122,6 +125,27 @@ func TestOSImage_MatchesPackageDatabase(t *testing.T) {
 	for _, tool := range []string{"curl", "nano", "ping", "socat", "sudo", "../sbin/cryptsetup", "../sbin/smartctl"} {
 		assert.FileExists(t, filepath.Join(root, "usr/bin", tool))
 	}
+}
+
+// Nodes refuse a release that changes one of these numbers, so the test repeats those that own persistent files.
+func TestOSImage_HasFixedUIDsAndGIDs(t *testing.T) {
+	root := bareSystem.image(t).root
+	ids := func(fields int, files ...string) (all []string) {
+		for _, file := range files {
+			for _, line := range readLines(t, file) {
+				if entry := strings.Split(line, ":"); len(entry) == fields {
+					all = append(all, entry[0]+":"+entry[2])
+				}
+			}
+		}
+		return all
+	}
+	fixed, debian := repoRoot+"/deploy/os/accounts", root+"/usr/share/base-passwd/"
+	users, groups := ids(7, root+"/etc/passwd"), ids(4, root+"/etc/group")
+	assert.ElementsMatch(t, ids(7, fixed, debian+"passwd.master"), users)
+	assert.ElementsMatch(t, append(ids(4, fixed, debian+"group.master"), "admin:900"), groups)
+	assert.Contains(t, users, "_chrony:100")
+	assert.Subset(t, groups, []string{"_chrony:102", "systemd-journal:999"})
 }
 
 // unpackagedBinaries are the programs that deploy/os and the test variants add to Debian's.

@@ -3,6 +3,9 @@ package contract
 import (
 	"bytes"
 	"path"
+	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -36,9 +39,32 @@ func (c *checker) checkSystemd() {
 	}
 }
 
-// checkK3s checks the format of K3s, which is optional and may be a script.
+// otherK3sDirs are where K3s's installer and published Containerfiles put K3s.
+var otherK3sDirs = []string{"usr/local/bin", "usr/local/sbin", "usr/sbin", "usr/lib", "usr/libexec", "opt", "opt/bin", "opt/k3s"}
+
+// checkK3s checks that the agent would run the image's K3s, which is optional and may be a script.
 func (c *checker) checkK3s() {
-	if c.root.checkExecutable(k3sPath) == nil && !bytes.HasPrefix(c.root.read(k3sPath), []byte("#!")) {
+	_, err := c.root.Lstat(k3sPath)
+	isBinary := err == nil && !bytes.HasPrefix(c.root.read(k3sPath), []byte("#!"))
+	switch {
+	case err != nil:
+	case c.root.checkExecutable(k3sPath) != nil:
+		c.require(k3sPath, c.root.checkExecutable, "install K3s with `COPY --chmod=755 k3s /usr/bin/k3s`")
+	case isBinary:
 		c.require(k3sPath, c.checkBinary, "use the binary of a K3s release")
+	}
+	used, _ := c.root.Stat(k3sPath) // zero if there is none
+	for _, dir := range otherK3sDirs {
+		name := path.Join(dir, "k3s")
+		other, err := c.root.Lstat(name)
+		if err != nil || other.Mode&unix.S_IFMT != unix.S_IFREG {
+			continue
+		}
+		isHidden := strings.HasPrefix(name, "usr/local/")
+		// k3s.binary may name it if there is no other, and a script may run it.
+		isOverridden := isBinary && other.Ino != used.Ino
+		if isHidden || isOverridden {
+			c.failf(name, "would never run, because the agent runs /usr/bin/k3s; run `mv /%s /usr/bin/k3s` in the build", name)
+		}
 	}
 }

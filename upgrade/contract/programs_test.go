@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/internal/systemtest"
-	"github.com/muster-edge/muster/upgrade/boot"
 )
 
 // requireViolations requires exactly these violations, and no note about a kernel module.
@@ -37,6 +36,10 @@ func TestContractCheck_ReportsProgramsThatCannotStart(t *testing.T) {
 			writeFile(t, root, "bin/sh", "#!")
 			require.NoError(t, os.Chmod(root+"/bin/sh", 0o644))
 		}, "/bin/sh: is not executable; install its package"},
+		"K3s not executable": {func(root string) {
+			writeFile(t, root, k3sPath, string(elfHeader(amd64)))
+			require.NoError(t, os.Chmod(filepath.Join(root, k3sPath), 0o644))
+		}, "/usr/bin/k3s: is not executable; install K3s with `COPY --chmod=755 k3s /usr/bin/k3s`"},
 		"wrong architecture":       {func(root string) { writeFile(t, root, "usr/bin/k3s", string(elfHeader(arm64))) }, "/usr/bin/k3s: " + isOther + k3sHint},
 		"HTML instead of a binary": {func(root string) { writeFile(t, root, "usr/bin/k3s", strings.Repeat("<html>", 20)) }, "/usr/bin/k3s: is not an ELF binary" + k3sHint},
 	} {
@@ -52,8 +55,13 @@ func TestContractCheck_ReportsProgramsThatCannotStart(t *testing.T) {
 func TestContractCheck_LeadsFromOwnK3sToTheAgents(t *testing.T) {
 	systemtest.Needs(t, "root")
 	root := completeTree(t, buildInit(t))
-	writeFile(t, root, "usr/local/bin/k3s", string(elfHeader(amd64)))
-	require.Contains(t, Notes(root, boot.NewLayout(nil))[0].Reason, "move programs to /"+filepath.Dir(k3sPath))
+	for _, name := range []string{"usr/local/bin/k3s", "usr/lib/k3s"} { // without, and then with, a /usr/bin/k3s
+		writeFile(t, root, name, string(elfHeader(amd64)))
+		requireViolations(t, root,
+			"/"+name+": would never run, because the agent runs /usr/bin/k3s; run `mv /"+name+" /usr/bin/k3s` in the build")
+		require.NoError(t, os.Rename(filepath.Join(root, name), filepath.Join(root, k3sPath)))
+		requireViolations(t, root)
+	}
 
 	writeFile(t, root, unitDir+"/k3s.service", "[Service]")
 	requireViolations(t, root) // the agent's unit overrides it
@@ -67,6 +75,20 @@ func TestContractCheck_LeadsFromOwnK3sToTheAgents(t *testing.T) {
 		require.Contains(t, violations[0].Reason, "k3s.args")
 		require.NoError(t, os.Remove(filepath.Join(root, name)))
 	}
+}
+
+func TestContractCheck_AcceptsK3sElsewhereIfItRuns(t *testing.T) {
+	systemtest.Needs(t, "root")
+	root := completeTree(t, buildInit(t))
+	writeFile(t, root, "usr/lib/k3s", string(elfHeader(amd64)))
+	requireViolations(t, root) // for k3s.binary
+
+	require.NoError(t, os.Symlink("/usr/lib/k3s", filepath.Join(root, k3sPath)))
+	requireViolations(t, root)
+
+	require.NoError(t, os.Remove(filepath.Join(root, k3sPath)))
+	writeFile(t, root, k3sPath, "#!/bin/sh\nexec /usr/lib/k3s \"$@\"\n")
+	requireViolations(t, root)
 }
 
 func TestContractCheck_RunsNoProgram(t *testing.T) {

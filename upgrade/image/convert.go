@@ -11,6 +11,17 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
+// UnchunkedBytes returns the size of the layers that are not in zstd:chunked format. A node downloads them whole, whatever
+// its slots contain.
+func (i *Image) UnchunkedBytes() (size int64) {
+	for _, l := range i.layers {
+		if !l.hasTOC() {
+			size += l.blob.Size
+		}
+	}
+	return size
+}
+
 // Convert writes the image to an OCI layout directory, and to an OCI archive if one is named. It converts the layers to
 // zstd:chunked, as Pack does, which enables delta updates. The configuration and content are unchanged, but the
 // manifest is new and must be signed again, unless nothing had to be converted. Convert returns its digest
