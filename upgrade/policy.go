@@ -49,7 +49,8 @@ func (b *bootState) checkUpgrade(id string, o Options) error {
 func (b *bootState) mustKeepOwners(id string, o Options) bool {
 	isRollback := slices.Contains(b.env.Good, id)
 	involvesRecovery := o.Recovery || b.boot.Slot == Recovery
-	return !isRollback && !involvesRecovery && !o.CatchUp && !o.Force
+	isNewRelease := !isRollback && !o.CatchUp
+	return isNewRelease && !involvesRecovery && !o.Force
 }
 
 // quarantineUnbootable returns the history with the image quarantined for its violations of the image contract.
