@@ -43,8 +43,9 @@ func TestRollout_RefusesOnlyNewReleaseThatRenumbersOwner(t *testing.T) {
 		s.waitRollout(master, rollout.PhaseDone)
 	}
 
-	t.Log("the master has the files")
+	t.Log("both nodes have the files")
 	giveFile(master, "103")
+	giveFile(worker, "103") // it stages the image while the master is still checking it
 	_, err := s.Exec(t.Context(), master, "muster", "rollout", "start", v2)
 	t.Log(err)
 	require.ErrorContains(t, err, "user mosquitto (103 to 104) owns "+file)
@@ -53,7 +54,6 @@ func TestRollout_RefusesOnlyNewReleaseThatRenumbersOwner(t *testing.T) {
 
 	t.Log("only the worker has them")
 	s.run(master, "rm", file)
-	giveFile(worker, "103")
 	s.startRollout(master, v2)
 	halted, _ := s.waitRollout(master, rollout.PhaseHalted)
 	t.Log(s.run(master, "muster", "rollout", "status"))
