@@ -4,12 +4,13 @@
 groups:
   - name: muster
     rules:
-      # The checks are already debounced, and a site that is updating raises no alert. An agent that has just started has
-      # no results yet. A fault that returns within two minutes continues the same alert.
+      # A site that is updating raises no alert, nor does a node that is back within a minute. An agent that has just
+      # started has no results yet. A fault that returns within two minutes continues the same alert.
       - alert: MusterSiteDegraded
         expr: >-
           max without (instance, node, verdict) (muster_health{verdict="degraded"}
           unless ignoring (verdict) time() - process_start_time_seconds < 90) == 1
+        for: 1m
         keep_firing_for: 2m
         labels:
           severity: critical

@@ -12,8 +12,8 @@ tests:
       - {series: 'muster_check{node="m1",check="application",state="unknown"}', values: "_x10 1x20"}
       - {series: 'muster_check{node="m1",check="disks",state="passing"}', values: "1x30"}
     alert_rule_test:
-      - {eval_time: 9m, alertname: MusterSiteDegraded}
-      - eval_time: 10m
+      - {eval_time: 10m, alertname: MusterSiteDegraded}
+      - eval_time: 11m
         alertname: MusterSiteDegraded
         exp_alerts:
           - exp_labels: {severity: critical, job: muster}

@@ -85,11 +85,11 @@ func TestLongRequests_FaultsAreNamedAndTheirRemediesWork(t *testing.T) {
 	s := startWorkloadSite(t, 1)
 	s.deployDeclared()
 	s.run(s.master, "curl", "--fail", fmt.Sprintf("http://%s:%d/break", labVIP, declaredNodePort))
-	// A new site announces nothing for 90 seconds, and the remedy could end the fault within that time.
-	s.waitOutput(readyTimeout, "the site is degraded", s.master, "muster", "logs", "events")
+	// The alert has a delay, and the remedy could end the fault within that time.
+	s.waitOutput(readyTimeout, "The site is degraded", s.master, "muster", "logs", "events")
 	s.followRemedy(condition.PodsFailRequests)
 	s.waitFailedChecks(s.master)
-	require.Equal(t, 1, strings.Count(s.run(s.master, "muster", "logs", "events"), "the site is degraded"))
+	require.Equal(t, 1, strings.Count(s.run(s.master, "muster", "logs", "events"), "The site is degraded"))
 
 	s.run(s.master, "sysctl", "-w", "net.ipv4.ip_forward=0")
 	s.followRemedy(condition.IPForwardingDisabled)

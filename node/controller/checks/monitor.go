@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -27,8 +28,12 @@ const (
 	startTime = 90 * time.Second
 	// installTime is how long a node may take for its first start of K3s, before that.
 	installTime = 5 * time.Minute
-	// resolveTime is how long a site must be healthy before its alert ends. deploy/monitoring/rules.yaml has the same.
+	// alertDelay is how long a site must be degraded before that raises an alert, and resolveTime is how long it must
+	// then be healthy before the alert ends. deploy/monitoring/rules.yaml has the same.
+	alertDelay  = time.Minute
 	resolveTime = 2 * time.Minute
+	// offlineDelay is how long a further node must be offline to raise an alert of its own. A reboot is usually shorter.
+	offlineDelay = 5 * time.Minute
 )
 
 // Monitor combines the results of the nodes' checks into the health of the site. A master evaluates the nodes' reports,
@@ -63,9 +68,8 @@ type Monitor struct {
 	revision     revisionCheck
 	triggers     map[*Prober]string
 	installingAt time.Time // when a new node was last seen to install K3s
-	// degradedAt is when the site was last degraded. It is zero unless this node has announced that.
-	degradedAt time.Time
-	warnings   condition.List // those that it has announced
+	incident     incident
+	warnings     condition.List // those that this node has announced
 
 	mu         sync.Mutex
 	reports    map[roles.NodeID]timed[health.Report]
@@ -75,6 +79,17 @@ type Monitor struct {
 	ports      []netprobe.Port
 	requests   []netprobe.Port
 	ledger     health.LedgerCopy
+}
+
+// incident lasts from the moment at which the site is degraded until it has not been for resolveTime.
+type incident struct {
+	degradedAt time.Time // the last such moment
+	// degradedFor is the total time that counts towards alertDelay, so a fault that comes and goes reaches it too.
+	degradedFor time.Duration
+	isCounting  bool
+	isAnnounced bool
+	// named has the offline nodes that an alert has named.
+	named map[roles.NodeID]bool
 }
 
 // timed is a value and the time at which this node got it.
@@ -226,35 +241,73 @@ func (m *Monitor) triggerOn(p *Prober, inputs ...any) {
 	}
 }
 
-// announce adds an event on the coordinator as soon as the site is degraded, and when it has recovered. A halted
-// rollout has an event of its own.
+// announce adds an event on the coordinator when the site has been degraded for alertDelay, and when it has recovered. A
+// halted rollout has an event of its own.
 func (m *Monitor) announce(s *site.Snapshot, h api.Health) {
 	failed := slices.DeleteFunc(h.Failed(), func(c api.Check) bool {
 		return c.Name == api.CheckRevision && s.RolloutState.IsHalted()
 	})
-	switch isAnnounced := !m.degradedAt.IsZero(); {
-	case isAnnounced && len(failed) > 0:
-		m.degradedAt = time.Now()
-	case isAnnounced && time.Since(m.degradedAt) >= resolveTime:
-		m.degradedAt = time.Time{}
-		m.Event("site", "the site has recovered", "")
-	case len(failed) > 0 && s.IsCoordinator() && !m.isStarting(s):
-		m.degradedAt = time.Now()
-		check := failed[0]
-		var cause condition.Report
-		status := api.Status{
-			ID: string(s.Self), Hostname: m.NodeName(s.Self),
-			Health: h, Conditions: m.Controllers.Conditions().RootCauses(m.Names()),
-		}
-		for _, fault := range status.Faults() {
-			if i := slices.IndexFunc(failed, func(c api.Check) bool { return c.Name == fault.Check }); i >= 0 {
-				check = failed[i]
-				cause = fault.Report
-				break
-			}
-		}
-		m.Event("site", fmt.Sprintf("the site is degraded: its %s check is %s", check.Name, check.State), cause.String(), cause.List()...)
+	in := &m.incident
+	if in.isCounting {
+		in.degradedFor += time.Since(in.degradedAt)
 	}
+	if len(failed) > 0 {
+		in.degradedAt = time.Now()
+	}
+	in.isCounting = len(failed) > 0 && s.IsCoordinator() && !m.isStarting(s)
+	switch {
+	case time.Since(in.degradedAt) >= resolveTime:
+		if in.isAnnounced {
+			m.Event("site", "The site has recovered.", "")
+		}
+		m.incident = incident{}
+	case !in.isCounting || in.degradedFor < alertDelay:
+	case in.isAnnounced:
+		m.announceOfflineNodes(s)
+	default:
+		in.isAnnounced = true
+		in.named = map[roles.NodeID]bool{}
+		m.alert(m.rootCause(s, h, failed))
+	}
+}
+
+// rootCause returns the first fault that fails one of these checks, and that check. The fault is zero if none is known.
+func (m *Monitor) rootCause(s *site.Snapshot, h api.Health, failed []api.Check) (condition.Report, api.Check) {
+	status := api.Status{
+		ID: string(s.Self), Hostname: m.NodeName(s.Self),
+		Health: h, Conditions: m.Controllers.Conditions().RootCauses(m.Names()),
+	}
+	for _, fault := range status.Faults() {
+		if i := slices.IndexFunc(failed, func(c api.Check) bool { return c.Name == fault.Check }); i >= 0 {
+			return fault.Report, failed[i]
+		}
+	}
+	return condition.Report{}, failed[0]
+}
+
+// announceOfflineNodes keeps a lasting incident, such as a disk that is nearly full, from hiding the loss of a node.
+func (m *Monitor) announceOfflineNodes(s *site.Snapshot) {
+	for id, h := range s.Health(time.Now()) {
+		switch {
+		case h.Alive || roles.HasLeft(s.View, id):
+			delete(m.incident.named, id)
+		case h.DeadFor >= offlineDelay && !m.incident.named[id]:
+			m.alert(h.Absence(id).About(string(id)).Report(m.Names()), api.Check{Name: api.CheckNodes, State: api.CheckFailing})
+		}
+	}
+}
+
+// alert adds an event whose message is the cause, because a phone may show nothing else.
+func (m *Monitor) alert(cause condition.Report, check api.Check) {
+	verdict := fmt.Sprintf("The site is degraded: its %s check is %s.", check.Name, check.State)
+	if cause.IsZero() {
+		m.Event("site", verdict, "Run `muster why`.")
+		return
+	}
+	m.incident.named[roles.NodeID(cause.Node)] = true
+	reason := strings.TrimSpace(cause.Remedy.Text + " " + verdict)
+	cause.Remedy = condition.Remedy{}
+	m.Event("site", cause.String(), reason, cause.Condition)
 }
 
 // isStarting reports whether checks may fail only because the coordinator or a node is new. A node that is offline ends
