@@ -22,8 +22,8 @@ var EventKinds = []string{
 	"state-corrupt", "tiebreaker", "token", "uplink", "user", "vip", "vpn",
 }
 
-// defaultEvents are the events that need attention or that result from a user's request.
-var defaultEvents = []string{"site", "replacement", "revoked", "recovery", "restore", "conflict", "site-merged", "state-corrupt"}
+// defaultEvents need a person, or change who controls the site or its data. No routine operation may record one of them.
+var defaultEvents = []string{"site", "revoked", "recovery", "restore", "conflict", "site-merged", "state-corrupt"}
 
 func checkEventKind(text string) string {
 	if !slices.Contains(EventKinds, text) {

@@ -80,8 +80,12 @@ func (a *Admissions) announceMembers(s *site.Snapshot) {
 		a.known = map[roles.NodeID]bool{}
 	}
 	for _, m := range s.State.Members {
+		name := s.State.Names[m.ID]
+		if name == "" { // the coordinator assigns it just after the admission
+			continue
+		}
 		if isNew := !isFirstRun && !a.known[m.ID]; isNew && m.Admission.IsLate() && s.IsCoordinator() {
-			a.Event("site", fmt.Sprintf("admitted %s (ID %s, serial number %s)", m.Hostname, m.ID, orUnknown(m.Serial)),
+			a.Event("enrolled", fmt.Sprintf("admitted %s (ID %s, serial number %s)", name, m.ID, orUnknown(m.Serial)),
 				admissionReasons[m.Admission])
 		}
 		a.known[m.ID] = true

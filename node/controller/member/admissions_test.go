@@ -24,9 +24,13 @@ func TestAdmissions_AnnouncesLateMembersOnce(t *testing.T) {
 	var agent controllertest.Agent
 	a := &Admissions{Env: agent.Env(nil), Machines: new(pendingList)}
 	s := &site.Snapshot{View: sitetest.Site(t)}
+	s.State.Names = map[roles.NodeID]string{}
 	join := func(id roles.NodeID, admission roles.Admission) {
 		s.State.Members = append(s.State.Members, roles.Member{ID: id, Admission: admission})
 		_, err := a.Reconcile(t.Context(), s)
+		require.NoError(t, err)
+		s.State.Names[id] = fmt.Sprint("muster-", len(s.State.Members))
+		_, err = a.Reconcile(t.Context(), s)
 		require.NoError(t, err)
 	}
 	join("before-the-agent-started", roles.AdmittedOnLAN)
@@ -35,7 +39,8 @@ func TestAdmissions_AnnouncesLateMembersOnce(t *testing.T) {
 	join("late", roles.AdmittedOnLAN)
 	join("early", roles.AdmittedInFirstHour)
 	require.Len(t, agent.Events(), 1)
-	require.Contains(t, agent.Events()[0].Message, "ID late")
+	require.Contains(t, agent.Events()[0].Message, "muster-3 (ID late")
+	require.Equal(t, "enrolled", agent.Events()[0].Kind)
 }
 
 func TestAdmissions_LimitsReportsOfPendingMachines(t *testing.T) {

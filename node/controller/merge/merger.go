@@ -84,7 +84,7 @@ func (m *Merger) settle(ctx context.Context, why string) error {
 	if err := m.Merges.EndMergeGracePeriod(ctx); err != nil {
 		return fmt.Errorf("end the merge grace period: %w", err)
 	}
-	m.Event("site-merged", "automatic merging is now disabled for this site", why)
+	m.Event("founding", "automatic merging is now disabled for this site", why)
 	return nil
 }
 

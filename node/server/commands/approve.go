@@ -64,7 +64,7 @@ func (c *Commands) Approve(ctx context.Context, req api.ApprovalRequest) (api.Ap
 	if err != nil {
 		return api.Approval{}, fmt.Errorf("change the approval: %w", err)
 	}
-	c.Event("site", result.String(), requestedBy(ctx))
+	c.Event("enrolled", result.String(), requestedBy(ctx))
 	if req.ID != "" && result.Machines > 0 && c.mayHaveForgottenToken(s, req.ID) {
 		result.MaxTokenAge = token.MaxPreviousNetworks
 	}

@@ -108,7 +108,7 @@ func (c *Commands) TakeSnapshot(ctx context.Context, _ api.Empty) (api.Snapshot,
 	if err != nil {
 		return api.Snapshot{}, err
 	}
-	c.Event("restore", "took snapshot "+snap.Name, requestedBy(ctx))
+	c.Event("snapshot", "took snapshot "+snap.Name, requestedBy(ctx))
 	return toAPISnapshot(snap, c.NodeName(s.Self)), nil
 }
 
