@@ -1,6 +1,8 @@
 package node
 
 import (
+	"cmp"
+
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -21,9 +23,9 @@ func (e agentEnv) Changed()                        { e.agent.changed.Notify() }
 func (e agentEnv) NodeName(id roles.NodeID) string { return site.NameOf(id, e.agent.nameOf) }
 
 // Names implements [webhook.Node].
-func (e agentEnv) Names() (siteID, node string) {
+func (e agentEnv) Names() (siteName, node string) {
 	own, _, _ := e.agent.OwnSite()
-	return own.ID, e.agent.nameOf(e.agent.identity.ID())
+	return cmp.Or(e.agent.tokens.Name(), own.ID), e.agent.nameOf(e.agent.identity.ID())
 }
 
 // IsCoordinator implements [webhook.Node].

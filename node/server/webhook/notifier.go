@@ -43,7 +43,7 @@ var siteWideKinds = []string{"conflict", "token"}
 
 // Node is the node that sends the notifications.
 type Node interface {
-	// Names returns the ID of the site and the name of the node.
+	// Names returns the name of the site, or its ID if it has none, and the name of the node.
 	Names() (site, node string)
 	IsCoordinator() bool
 }
@@ -89,7 +89,7 @@ type payloadData struct {
 	Site    string `json:"site"`
 	Node    string `json:"node"`
 	Message string `json:"message"`
-	Reason  string `json:"reason,omitempty"`
+	Reason  string `json:"reason"` // present even if empty: a receiver's Go template would print "<no value>"
 
 	Conditions condition.Reports `json:"conditions,omitempty"`
 }

@@ -162,7 +162,7 @@ func TestNotifier_SendsStandardWebhook(t *testing.T) {
 		require.Len(t, got, 1)
 		require.Equal(t, http.MethodPost, got[0].Method)
 		require.JSONEq(t, `{"type":"site","timestamp":"2000-01-01T00:00:00Z",
-			"data":{"site":"5a17e","node":"kiosk-1","message":"kiosk-2 has been unreachable for 5m"}}`, body[0])
+			"data":{"site":"5a17e","node":"kiosk-1","message":"kiosk-2 has been unreachable for 5m","reason":""}}`, body[0])
 		at, err := strconv.ParseInt(got[0].Header.Get("webhook-timestamp"), 10, 64)
 		require.NoError(t, err)
 		require.Equal(t, time.Now().Unix(), at)
