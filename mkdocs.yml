@@ -44,6 +44,7 @@ nav:
   # A page in this section mentions fleets only in its last paragraph. e2e/repo/readers_test.go checks that.
   - One site:
       - tutorials/quick-start.md
+      - tutorials/first-year.md
       - Install:
           - guides/install.md
           - guides/existing-linux.md
