@@ -9,6 +9,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/internal/backoff"
 	"github.com/muster-edge/muster/internal/imageref"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
@@ -33,53 +34,82 @@ type TagFollower struct {
 	// The fields below belong to tag, and to the term that began at leaderSince.
 	tag         string
 	leaderSince time.Time
+	lastPoll    time.Time
 	nextPoll    time.Time
 	failure     condition.Condition // of the last poll or start
+	retries     int                 // consecutive polls that have failed, or whose start has
 }
 
-const (
-	// tagPollInterval is the time between two polls. It has 25% jitter, because many sites poll one registry.
-	tagPollInterval = time.Hour
-	// tagRetryInterval is the delay after a failed poll or start.
-	tagRetryInterval = 10 * time.Minute
-)
+// tagPollInterval is the time between two polls.
+const tagPollInterval = time.Hour
+
+// tagRetryBackoff is the delay after a failed poll or start. It begins short, because a new site often fails briefly,
+// while its network or its boot assessment is pending.
+var tagRetryBackoff = backoff.Policy{Min: 15 * time.Second, Max: 10 * time.Minute}
 
 // Reconcile implements [controller.Reconciler].
-func (f *TagFollower) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
-	if follow := s.Settings.Follow; follow == "" || follow == config.FollowSiteResource {
+func (f *TagFollower) Reconcile(ctx context.Context, s *site.Snapshot) (_ controller.Result, err error) {
+	tag := FollowedTag(s)
+	if tag == "" {
 		f.tag = ""
-		if s.RolloutState.Followed.Tag == "" {
-			return controller.Result{}, nil
+		if s.RolloutState.Followed.Tag != "" {
+			_, err = s.CommitRollout(ctx, f.Ledger, rollout.ObserveTag{})
 		}
-		_, err := s.CommitRollout(ctx, f.Ledger, rollout.ObserveTag{})
 		return controller.Result{}, err
 	}
-	if tag := imageref.InRegistry(s.Settings.Follow); tag != f.tag || !f.leaderSince.Equal(s.LeaderSince) {
-		f.tag, f.leaderSince, f.nextPoll = tag, s.LeaderSince, time.Time{}
+	if tag != f.tag || !f.leaderSince.Equal(s.LeaderSince) {
+		f.tag, f.leaderSince, f.nextPoll, f.retries = tag, s.LeaderSince, time.Time{}, 0
 	}
-	if time.Now().Before(f.nextPoll) {
-		return f.report(s.RolloutState.Followed), nil
+	// Poll again at the site's start time, because the publisher may have held the image by then. A user's check on
+	// another master may have recorded that time.
+	if startAt := s.RolloutState.Followed.StartAt; startAt.After(f.lastPoll) && startAt.Before(f.nextPoll) {
+		f.nextPoll = startAt
 	}
+	if !time.Now().Before(f.nextPoll) {
+		err = f.poll(ctx, s)
+	}
+	result := controller.Result{Conditions: f.obstacle(s.RolloutState.Followed).List()}
+	if f.retries > 0 {
+		result.Next = min(max(time.Until(f.nextPoll), time.Second), controller.DefaultPeriod)
+	}
+	return result, err
+}
+
+// obstacle says why the site gets no updates from its tag. Otherwise nobody would notice a channel that has ended, or a
+// registry that withholds releases. A hold needs no action, and the rollout reports it.
+func (f *TagFollower) obstacle(observed rollout.TagState) condition.Condition {
+	if !f.failure.IsZero() || observed.Tag != f.tag || observed.Reason.Code == condition.ReleaseHeld {
+		return f.failure
+	}
+	return observed.Reason
+}
+
+// FollowedTag returns the registry tag that the site follows, or "".
+func FollowedTag(s *site.Snapshot) string {
+	if follow := s.Settings.Follow; follow != "" && follow != config.FollowSiteResource {
+		return imageref.InRegistry(follow)
+	}
+	return ""
+}
+
+// poll records what the tag points to, starts its rollout if that is due, and schedules the next poll.
+func (f *TagFollower) poll(ctx context.Context, s *site.Snapshot) error {
+	f.lastPoll = time.Now()
 	found, err := f.Registry.ResolveTag(ctx, f.tag)
 	if err != nil {
 		f.Log.Warn("cannot check the image tag for updates", "error", err)
 		f.failure = condition.TypeUpdateUnavailable.Warning(
 			"The coordinator cannot check the image tag {tag} for updates: {error}.", "tag", f.tag, "error", err)
-		f.schedulePoll(tagRetryInterval)
-		return controller.Result{Conditions: f.failure.List()}, nil
+		f.schedulePoll(true)
+		return nil
 	}
 	f.failure = condition.Condition{}
-	f.schedulePoll(tagPollInterval)
-	if found.Unreadable != "" { // the registry may have failed only briefly
-		f.schedulePoll(tagRetryInterval)
-	}
 	view := s.Rollout(time.Now())
 	observed := rollout.ObserveTag{State: view.EvaluateTag(f.SiteID, f.tag, found)}
 	if !reflect.DeepEqual(observed.State, view.State.Followed) {
 		committed, err := s.CommitRollout(ctx, f.Ledger, observed)
 		if err != nil || !committed {
-			f.nextPoll = time.Time{}
-			return controller.Result{}, err
+			return err // the poll is still due
 		}
 		f.Log.Info("tracked image tag changed", "reason", observed.Describe(view.Name))
 		f.Event("rollout", observed.Describe(view.Name), "")
@@ -87,24 +117,20 @@ func (f *TagFollower) Reconcile(ctx context.Context, s *site.Snapshot) (controll
 	}
 	if view.IsTagDue() {
 		req := api.RolloutRequest{Tag: f.tag, Target: &rollout.Image{Source: found.Image.Source}}
-		if f.failure, err = f.starter.start(ctx, f.Env, f.Rollouts, s, req); !f.failure.IsZero() {
-			f.schedulePoll(tagRetryInterval)
-		}
-	} else if startAt := observed.State.StartAt; startAt.After(view.Now) && startAt.Before(f.nextPoll) {
-		f.nextPoll = startAt // poll again then, because the publisher may still hold the image
+		f.failure, err = f.starter.start(ctx, f.Env, f.Rollouts, s, req)
 	}
-	return f.report(observed.State), err
+	f.schedulePoll(!f.failure.IsZero() || found.Unreadable != "") // the registry may have failed only briefly
+	return err
 }
 
-// report says why the site gets no updates from its tag. Otherwise nobody would notice a channel that has ended, or a
-// registry that withholds releases. A hold needs no action, and the rollout reports it.
-func (f *TagFollower) report(tag rollout.TagState) controller.Result {
-	if !f.failure.IsZero() || tag.Reason.Code == condition.ReleaseHeld {
-		return controller.Result{Conditions: f.failure.List()}
+// schedulePoll sets the time of the next poll. It has 25% jitter, because many sites poll one registry.
+func (f *TagFollower) schedulePoll(hasFailed bool) {
+	interval := tagPollInterval
+	if hasFailed {
+		f.retries++
+		interval = tagRetryBackoff.Delay(f.retries)
+	} else {
+		f.retries = 0
 	}
-	return controller.Result{Conditions: tag.Reason.List()}
-}
-
-func (f *TagFollower) schedulePoll(interval time.Duration) {
 	f.nextPoll = time.Now().Add(interval*3/4 + rand.N(interval/2))
 }

@@ -1,6 +1,7 @@
 package imagesource
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/api/condition/conditiontest"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -25,6 +27,7 @@ type fakeRegistry struct {
 	rollout.PublishedTag
 	unreachable error  // returned by ResolveTag
 	corrupt     string // the digest of an image that fails its download
+	refusal     error  // returned by ChangeRollout
 	polls       int
 	site        *fixture
 	started     []string
@@ -40,6 +43,9 @@ func (r *fakeRegistry) ChangeRollout(ctx context.Context, req api.RolloutRequest
 	r.started = append(r.started, r.Image.Digest)
 	if r.Image.Digest == r.corrupt {
 		return api.Rollout{}, image.ErrDigest
+	}
+	if r.refusal != nil {
+		return api.Rollout{}, r.refusal
 	}
 	s := r.site.snapshot()
 	_, err := s.CommitRollout(ctx, r.site.ledger, s.Rollout(time.Now()).StartFollowed(req.Tag, r.Image.Digest, r.Image)...)
@@ -160,7 +166,68 @@ func TestTagFollower_RetriesUnreadableSignatureSoon(t *testing.T) {
 		require.Equal(t, "sha256:8", b.snapshot().RolloutState.Followed.HeldDigest)
 
 		at.Unreadable, at.Claims = "", []map[string]string{{"channel": "stable", "seq": "1"}}
-		b.advance(f, 2*tagRetryInterval)
+		b.advance(f, 2*time.Minute)
+		require.Equal(t, []string{"sha256:8"}, at.started)
+	})
+}
+
+// runFor runs the controller for d as often as it asks, as the loop does while nothing changes.
+func (b *fixture) runFor(f *TagFollower, d time.Duration) {
+	b.t.Helper()
+	for end := time.Now().Add(d); time.Now().Before(end); {
+		result, err := f.Reconcile(b.t.Context(), b.snapshot())
+		require.NoError(b.t, err)
+		time.Sleep(cmp.Or(result.Next, controller.DefaultPeriod))
+	}
+}
+
+func TestTagFollower_RetriesFirstFailureWithinAMinute(t *testing.T) {
+	failure := errors.New("not yet")
+	for name, at := range map[string]*fakeRegistry{"poll": {unreachable: failure}, "start": {refusal: failure}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newFixture(t)
+				at.Image, at.Claims = rollout.Image{Digest: "sha256:8"}, []map[string]string{{"channel": "stable", "seq": "1"}}
+				f := newTagFollower(b, at)
+				start := time.Now()
+				b.runFor(f, time.Second)
+				require.Empty(t, b.snapshot().RolloutState.Target.Digest)
+
+				at.unreachable, at.refusal = nil, nil
+				b.runFor(f, time.Minute-time.Since(start))
+				require.Equal(t, "sha256:8", b.snapshot().RolloutState.Target.Digest)
+			})
+		})
+	}
+}
+
+func TestTagFollower_BacksOffWhileRegistryIsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newFixture(t)
+		at := &fakeRegistry{unreachable: errors.New("the registry does not answer")}
+		f := newTagFollower(b, at)
+		b.runFor(f, time.Hour)
+		at.polls = 0
+		b.runFor(f, 10*time.Hour)
+		require.InDelta(t, 64, at.polls, 17, "every ten minutes, with jitter")
+	})
+}
+
+func TestTagFollower_KeepsStartTimeThatAnotherMasterRecorded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newFixture(t)
+		at := &fakeRegistry{PublishedTag: rollout.PublishedTag{Image: rollout.Image{Digest: "sha256:8"}}}
+		f := newTagFollower(b, at)
+		b.runFor(f, time.Minute)
+
+		at.Claims = []map[string]string{{"channel": "stable", "seq": "1", "start": time.Now().Add(5 * time.Minute).Format(time.RFC3339)}}
+		s := b.snapshot()
+		_, err := s.CommitRollout(t.Context(), b.ledger,
+			rollout.ObserveTag{State: s.Rollout(time.Now()).EvaluateTag(f.SiteID, f.tag, at.PublishedTag)})
+		require.NoError(t, err)
+		b.runFor(f, 4*time.Minute)
+		require.Empty(t, at.started)
+		b.runFor(f, 3*time.Minute)
 		require.Equal(t, []string{"sha256:8"}, at.started)
 	})
 }
