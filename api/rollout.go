@@ -24,7 +24,10 @@ type Rollout struct {
 	Application *RolloutApplication `json:"application,omitempty"`
 	// History lists the targets so far, with the current one last.
 	History []rollout.HistoryEntry `json:"history"`
-	// Followed is the image tag that the site tracks for updates, if any.
+	// FollowsTag and FollowsResource mean that upgrade.follow names a tag, or the Site resource.
+	FollowsTag      bool `json:"follows_tag,omitempty"`
+	FollowsResource bool `json:"follows_resource,omitempty"`
+	// Followed is the image tag that the site tracks for updates, once the site has checked it.
 	Followed *RolloutTag `json:"followed,omitempty"`
 	// Offers are images on USB drives that an admin can roll out.
 	Offers []RolloutOffer `json:"offers,omitempty"`
@@ -122,6 +125,7 @@ func (r Rollout) IsFinished() bool {
 // Rollout actions.
 const (
 	RolloutStart        = "start"
+	RolloutCheckTag     = "check-tag"
 	RolloutPause        = "pause"
 	RolloutResume       = "resume"
 	RolloutUndo         = "undo"
@@ -175,11 +179,16 @@ func WriteRollout(w io.Writer, r Rollout) error {
 	if tag := r.Followed; tag != nil {
 		b.line("%s", tag.Describe(tag.Reason))
 	}
-	if r.Target.Digest == "" {
-		b.line("No target image is set. Run `muster rollout start IMAGE` to set one.")
-	} else {
+	switch {
+	case r.Target.Digest != "":
 		state := WithConditions(r.State.Label(), r.Conditions)
 		b.line("%s (%s): %s\n", cmp.Or(r.Target.Version, "Target image"), shortImage(r.Target.Digest), state)
+	case r.FollowsTag:
+		b.line("No target image is set. Run `muster rollout start` to check the site's tag now.")
+	case r.FollowsResource:
+		b.line("No target image is set. Set one in the Site resource in Kubernetes.")
+	default:
+		b.line("No target image is set. Run `muster rollout start IMAGE` to set one.")
 	}
 	if a := r.Application; a != nil {
 		b.line("Application: %s", a.Summary())

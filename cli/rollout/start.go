@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -22,7 +23,7 @@ var localStager func(*cobra.Command) cmdutil.StageFunc
 func newStartCommand() *cobra.Command {
 	var now, wait bool
 	c := cmdutil.AllowRemote(&cobra.Command{
-		Use: "start FILE|IMAGE|BUNDLE", Args: cobra.ExactArgs(1),
+		Use: "start [FILE|IMAGE|BUNDLE]", Args: cobra.MaximumNArgs(1),
 		Short: "Start rolling out an OS image or a bundle",
 		Long: `Make an OS image or a bundle the site's release, and start its rollout. This
 overrides upgrade.release until you change that line in the site's file. The other
@@ -41,9 +42,12 @@ A bundle's application is installed with Helm after all nodes have upgraded. If 
 is not healthy within upgrade.health_deadline, the previous application is restored
 and the rollout halts. No node reboots for a bundle without a new OS.
 
-The command refuses (exit code 4) on a worker, if the configuration has
-upgrade.follow, or if the image has an earlier minor version of K3s, or would skip
-a minor version or a required release of etcd.`,
+If upgrade.follow names a tag, give no image. The site then checks its tag now
+instead of within an hour. The signature's start time and hold still apply.
+
+The command refuses (exit code 4) on a worker, if upgrade.follow does not allow the
+rollout, or if the image has an earlier minor version of K3s, or would skip a minor
+version or a required release of etcd.`,
 		Example: `  muster rollout start registry.example/os:v8 --wait
   muster rollout start registry.example/shop:v9 --now
   muster rollout start muster-os-amd64.tar`,
@@ -57,21 +61,11 @@ a minor version or a required release of etcd.`,
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
 		cmdutil.RequireMaster(c)
-		// Check that this machine may start a rollout before fetching anything.
-		current, err := cmdutil.Call(c, api.ChangeRollout, api.RolloutRequest{Action: api.RolloutStart})
+		req, err := startRequest(c, args, now, stage)
 		if err != nil {
 			return err
 		}
-		var target rollout.Image
-		if site, _ := cmdutil.Target(c); site != "" {
-			target, err = remoteTarget(c, withFileScheme(args[0]))
-		} else {
-			target, err = stage(withFileScheme(args[0]), current.LimitRate)
-		}
-		if err != nil {
-			return err
-		}
-		resp, err := cmdutil.Call(c, api.ChangeRollout, api.RolloutRequest{Action: api.RolloutStart, Target: &target, Now: now})
+		resp, err := cmdutil.Call(c, api.ChangeRollout, req)
 		if err != nil {
 			return err
 		}
@@ -83,11 +77,35 @@ a minor version or a required release of etcd.`,
 			return watchRollout(c, *output)
 		case output.IsStructured():
 			return output.Encode(c.OutOrStdout(), resp)
+		case req.Action == api.RolloutCheckTag: // the rollout may have started long ago
+			return api.WriteRollout(c.OutOrStdout(), resp)
 		}
 		return cmdutil.Printf(c, "Started the rollout of %s. Run `muster rollout status --watch` to follow it.\n",
 			cmdutil.ImageName(resp.Target.Version, resp.Target.Digest))
 	}
 	return c
+}
+
+// startRequest returns the request for the command's arguments. It stages or uploads their image.
+func startRequest(c *cobra.Command, args []string, now bool, stage cmdutil.StageFunc) (api.RolloutRequest, error) {
+	switch {
+	case len(args) == 0 && now:
+		return api.RolloutRequest{}, cmdutil.UsageError(errors.New("--now requires an image"))
+	case len(args) == 0:
+		return api.RolloutRequest{Action: api.RolloutCheckTag}, nil
+	}
+	// Check that this machine may start a rollout before fetching anything.
+	current, err := cmdutil.Call(c, api.ChangeRollout, api.RolloutRequest{Action: api.RolloutStart})
+	if err != nil {
+		return api.RolloutRequest{}, err
+	}
+	var target rollout.Image
+	if site, _ := cmdutil.Target(c); site != "" {
+		target, err = remoteTarget(c, withFileScheme(args[0]))
+	} else {
+		target, err = stage(withFileScheme(args[0]), current.LimitRate)
+	}
+	return api.RolloutRequest{Action: api.RolloutStart, Target: &target, Now: now}, err
 }
 
 // withFileScheme returns ref as an ocifile: reference if it has no scheme, and names a file or looks like an archive.

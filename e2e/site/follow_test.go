@@ -129,7 +129,7 @@ func (p *publisher) push(tag string, image v1.Image) {
 }
 
 // The site follows a tag without any command. It rolls out a signed release, but not one that the publisher has put on
-// hold.
+// hold. A command makes it check the tag before the hour is over.
 func TestLongRollout_FollowsSignedTag(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -161,6 +161,13 @@ func TestLongRollout_FollowsSignedTag(t *testing.T) {
 	now, err := s.rollout(master)
 	require.NoError(t, err)
 	require.Equal(t, "v2", now.Target.Version)
+	require.Contains(t, s.requireExit(api.ExitRefused, master, "muster", "rollout", "start"), "it is for later")
+
+	p.publish(buildImage(t, "v4", nil), "v4", map[string]string{"seq": "3"})
+	t.Log(s.run(master, "muster", "rollout", "start"))
+	now, err = s.rollout(master)
+	require.NoError(t, err)
+	require.Equal(t, "v4", now.Target.Version)
 }
 
 // Changing the Site resource rolls out its image, and an admin cannot undo that on a master. Restoring a snapshot

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/failover"
+	"github.com/muster-edge/muster/node/controller/imagesource"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/controller/merge"
 	"github.com/muster-edge/muster/node/controller/network"
@@ -60,6 +61,8 @@ type Commands struct {
 	Images interface {
 		Resolve(ctx context.Context, reference string) (rollout.Image, error)
 	}
+	// Tags resolves the tag that the site follows.
+	Tags imagesource.Registry
 	// EmbeddedRegistry is k3s.embedded_registry, which all masters share.
 	EmbeddedRegistry bool
 	// IsAPIMeshOnly means that no host on the LAN can reach the Kubernetes API, not even another node.

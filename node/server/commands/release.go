@@ -40,14 +40,16 @@ func (r *releaseChange) setRelease(image rollout.Image) {
 // checkOwnsRelease refuses a command if the site's document has delegated its release.
 func checkOwnsRelease(s *site.Snapshot) error {
 	owner := "the tag " + s.Settings.Follow
+	advice := "Change it there and run `muster rollout start` without an image"
 	switch s.Settings.Follow {
 	case "":
 		return nil
 	case config.FollowSiteResource:
 		owner = "the Site resource in Kubernetes"
+		advice = "Change it there"
 	}
-	return fmt.Errorf("%w: %s decides this site's release. Change it there, or remove upgrade.follow from the "+
-		"site's configuration", api.ErrRefused, owner)
+	return fmt.Errorf("%w: %s decides this site's release. %s, or remove upgrade.follow from the "+
+		"site's configuration", api.ErrRefused, owner, advice)
 }
 
 // planStart plans `muster rollout start`. For the current release, that only retries or repairs it.

@@ -10,6 +10,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/node/controller/imagesource"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -36,6 +38,7 @@ func toAPIRollout(now rollout.Input, s *site.Snapshot) api.Rollout {
 		},
 		State: report.Phase, Conditions: report.Conditions.Explain(now.Name), Machines: []api.RolloutMachine{},
 		History: append([]rollout.HistoryEntry{}, now.State.History...), LimitRate: now.Strategy.LimitRate, Notes: target.Notes,
+		FollowsTag: imagesource.FollowedTag(s) != "", FollowsResource: s.Settings.Follow == config.FollowSiteResource,
 	}
 	if a := now.State.Application; a.Mode != rollout.ModeNone {
 		resp.Application = &api.RolloutApplication{
@@ -71,6 +74,9 @@ func toAPIRollout(now rollout.Input, s *site.Snapshot) api.Rollout {
 
 // ChangeRollout commits a rollout action and returns the resulting status.
 func (c *Commands) ChangeRollout(ctx context.Context, req api.RolloutRequest) (resp api.Rollout, err error) {
+	if req.Action == api.RolloutCheckTag {
+		return c.checkTag(ctx)
+	}
 	err = c.onMaster(ctx, req.Action+" a rollout", func(s *site.Snapshot) error {
 		resp = toAPIRollout(s.Rollout(time.Now()), s)
 		return authorizeRollout(ctx, s, req)
