@@ -80,6 +80,7 @@ nav:
           - guides/debug-node.md
           - guides/remote-repair.md
   - Appliances:
+      - tutorials/appliance.md
       - guides/os-image.md
       - guides/applications.md
       - guides/publish-a-release.md

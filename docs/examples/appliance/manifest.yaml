@@ -1,0 +1,7 @@
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: appliance
+  namespace: default
+data:
+  topic: heartbeat
