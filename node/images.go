@@ -6,6 +6,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/bundle/store"
+	"github.com/muster-edge/muster/node/server/commands"
 	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -35,5 +36,6 @@ func (a *Agent) uploadImage(ctx context.Context, archive api.Upload) (rollout.Im
 	if err != nil {
 		return rollout.Image{}, err
 	}
-	return a.stager().StageUpload(ctx, a.opts.StateDir, archive, archive.Size)
+	staged, err := a.stager().StageUpload(ctx, a.opts.StateDir, archive, archive.Size)
+	return staged, commands.StagingError(err)
 }

@@ -75,6 +75,7 @@ func TestCheckTag_SucceedsIfCoordinatorStartsFirst(t *testing.T) {
 
 func TestCheckTag_StartsNothingThatTheSignatureDoesNotAllow(t *testing.T) {
 	unreachable := errors.New("the registry does not answer")
+	later := map[string]string{"channel": "stable", "seq": "1", "start": "2100-01-01T00:00:00Z"}
 	for name, c := range map[string]struct {
 		tag  publishedTag
 		want error
@@ -82,7 +83,7 @@ func TestCheckTag_StartsNothingThatTheSignatureDoesNotAllow(t *testing.T) {
 		"unsigned":        {publishedTag{}, api.ErrRefused},
 		"another channel": {publishedTag{claim: map[string]string{"channel": "beta", "seq": "1"}}, api.ErrRefused},
 		"held":            {publishedTag{claim: map[string]string{"channel": "stable", "seq": "1", "hold": "bug"}}, api.ErrRefused},
-		"later":           {publishedTag{claim: map[string]string{"channel": "stable", "seq": "1", "start": "2100-01-01T00:00:00Z"}}, api.ErrRefused},
+		"later":           {publishedTag{claim: later}, api.ErrRefused},
 		"unreachable":     {publishedTag{err: unreachable}, unreachable},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
+	"github.com/muster-edge/muster/upgrade"
 )
 
 // Rollout returns the status of the site's rollout.
@@ -86,7 +87,7 @@ func (c *Commands) ChangeRollout(ctx context.Context, req api.RolloutRequest) (r
 	} else if isStart && req.Target.Digest == "" {
 		fetched, err := c.FetchImage(ctx, req.Target.Source, resp.LimitRate)
 		if err != nil {
-			return resp, fmt.Errorf("%s: %w", req.Target.Source, err)
+			return resp, StagingError(fmt.Errorf("%s: %w", req.Target.Source, err))
 		}
 		req.Target = &fetched
 	}
@@ -98,6 +99,14 @@ func (c *Commands) ChangeRollout(ctx context.Context, req api.RolloutRequest) (r
 		return err
 	})
 	return resp, err
+}
+
+// StagingError gives a refused image the exit code that it has if the command stages it on the node itself.
+func StagingError(err error) error {
+	if errors.Is(err, upgrade.ErrRefused) {
+		return &api.ExitError{Code: api.ExitRefused, Err: err}
+	}
+	return err
 }
 
 // commitRollout applies a request to the rollout in s and commits the result. It returns ledger.ErrConflict if the

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
+	"github.com/muster-edge/muster/upgrade"
 )
 
 func TestChangeRollout_FetchesImageOnlyForAdmin(t *testing.T) {
@@ -60,6 +61,18 @@ func TestChangeRollout_FetchesImageOnlyForAdmin(t *testing.T) {
 	_, err = c.ChangeRollout(api.WithCaller(t.Context(), anna), req)
 	require.ErrorIs(t, err, api.ErrRefused)
 	require.ErrorContains(t, err, "the role of anna is none (user removed)")
+}
+
+func TestChangeRollout_ReportsRefusedImageAsRefusal(t *testing.T) {
+	inNewShop(t, func(s *shop) {
+		s.FetchImage = func(context.Context, string, int64) (rollout.Image, error) {
+			return rollout.Image{}, upgrade.ErrRefused
+		}
+		_, err := s.ChangeRollout(s.t.Context(), api.RolloutRequest{Action: api.RolloutStart, Target: &rollout.Image{Source: "os:v2"}})
+		var exit *api.ExitError
+		require.ErrorAs(s.t, err, &exit)
+		require.Equal(s.t, api.ExitRefused, exit.Code)
+	})
 }
 
 // contendedLedger simulates a write of the rollout record by the coordinator just before each of the first proposals.
