@@ -83,7 +83,7 @@ func TestSurface_MatchesGoldenFile(t *testing.T) {
 
 // "make docs" accepts a new flag without asking when it has no effect. It does not update this digest.
 func TestSurface_HasOnlyClassifiedFlags(t *testing.T) {
-	const classified = "838feb6224c1"
+	const classified = "9a6c358932b4"
 	root := cli.NewRootCommand()
 	names := flagNames(append(descendants(root), root))
 	slices.Sort(names)
