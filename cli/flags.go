@@ -21,7 +21,6 @@ var flagLimits = []struct{ command, flags, with, without string }{
 	{flags: "--lose-volumes --lose-newer", with: "--cancel"},
 	{command: "deploy libvirt", flags: "--config --keep-config --key --platform --timeout " + sourceFlags, with: "--down"},
 	{command: "deploy libvirt", flags: "--disk --emulate --memory --no-wait --nodes --tpm --uefi", with: "--down"},
-	{command: "deploy libvirt", flags: "--logs --timeout", with: "--no-wait"},
 	{command: "fleet", flags: "--all --cached --output --search", with: "--listen"},
 	{command: "fleet list", flags: "--all --cached --output --search", with: "--listen"},
 	{command: "fleet remove", flags: "--confirm", without: "--erase"},

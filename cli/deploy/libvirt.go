@@ -113,7 +113,7 @@ also from another SOURCE. --down deletes the site.
 	f.BoolVar(&flags.hardware.UEFI, "uefi", false, "boot new machines with UEFI instead of BIOS")
 	f.BoolVar(&flags.hardware.TPM, "tpm", false, "give each new machine a TPM 2.0")
 	f.BoolVar(&flags.hardware.Emulated, "emulate", false, "do not use KVM, even if libvirt offers it")
-	f.BoolVar(&flags.noWait, "no-wait", false, "only start the machines, for example to add the others from another SOURCE")
+	f.BoolVar(&flags.noWait, "no-wait", false, "do not wait for the site, for example to add its other machines from another SOURCE")
 	f.DurationVar(&flags.timeout, "timeout", 30*time.Minute, "how long to wait for each step")
 	f.StringVar(&flags.logs, "logs", "",
 		"save the consoles and a support bundle in `DIR` (default: only after a failure, in a temporary directory)")
@@ -216,22 +216,18 @@ func (f libvirtFlags) run(c *cobra.Command, reference string) error {
 	if err := site.Up(c.Context(), f.nodes); err != nil {
 		return err
 	}
+	return f.await(c, meter, site, files)
+}
+
+// await waits until the site is healthy or, with --no-wait, until a machine has booted. It reports the result.
+func (f libvirtFlags) await(c *cobra.Command, meter *cmdutil.Meter, site libvirt.Site, files *libvirtFiles) error {
 	if site.Emulated && !f.hardware.Emulated {
 		meter.Warn("KVM is unavailable for the image's architecture, so the machines are emulated. " +
 			"Booting takes minutes, and Kubernetes may never become ready")
 	}
-	if f.noWait {
-		meter.Close()
-		return cmdutil.Printf(c, "The machines have started. Repeat the command without --no-wait to wait for their site.\n")
-	}
-	return f.await(c, meter, site, files)
-}
-
-// await waits until the site is healthy, and reports the result.
-func (f libvirtFlags) await(c *cobra.Command, meter *cmdutil.Meter, site libvirt.Site, files *libvirtFiles) error {
 	meter.Report("wait for the machines to boot", 0, 0)
 	err := site.WhileRunning(c.Context(), f.nodes, func(running context.Context) error {
-		if err := f.waitForBoot(running, site); err != nil {
+		if err := f.waitForBoot(running, site); err != nil || f.noWait {
 			return err
 		}
 		meter.Close()
@@ -241,8 +237,11 @@ func (f libvirtFlags) await(c *cobra.Command, meter *cmdutil.Meter, site libvirt
 	if err != nil || f.logs != "" {
 		f.saveLogs(c, site)
 	}
-	if err != nil {
+	switch {
+	case err != nil:
 		return err
+	case f.noWait:
+		return cmdutil.Printf(c, "The machines are running. Repeat the command without --no-wait to wait for their site.\n")
 	}
 	return cmdutil.Printf(c, "The site is healthy. Its configuration is in %s.\n", files.path(libvirtConfigFile))
 }
