@@ -201,7 +201,22 @@ func (l *loader) merge(merged, file *tree.Node) *tree.Node {
 			l.cloudInit = append(l.cloudInit, cloudInit)
 		}
 	}
+	dropEmptyStages(file)
 	return tree.Merge(merged, file)
+}
+
+// dropEmptyStages removes the stages whose steps are all commented out. Such a null would replace the steps of the
+// earlier files, including the health check of the OS image.
+func dropEmptyStages(file *tree.Node) {
+	stages := file.Get("stages")
+	if !stages.Is(tree.Map) {
+		return
+	}
+	for _, e := range stages.Entries {
+		if e.Value.IsNull() {
+			*stages = *stages.Without(e.Key)
+		}
+	}
 }
 
 // mergeLocal merges the directories, the files and the kernel command line. It returns only I/O errors.

@@ -54,7 +54,7 @@ func (a *Agent) syncFiles(ctx context.Context) error {
 	}
 	// Stage initramfs has tried this already, but the boot continues after its errors. An image must not pass its health
 	// check with the manifests of the previous one.
-	a.stages.imageErr = errors.Join(a.stages.imageErr, steps.Runner{}.CopyImageManifests())
+	a.stages.requireManifests(steps.Runner{}.CopyImageManifests)
 	rolledBack, err := a.managedFiles().Sync(ctx)
 	if rolledBack {
 		return fmt.Errorf("the new configuration was rolled back: %w", err)

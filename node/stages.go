@@ -51,8 +51,10 @@ type stageRunner struct {
 	config *config.Config
 	// stages are those of the image, followed by those of config.
 	stages stagespec.Stages
-	// imageErr is why a part of the image has no effect. It fails the health check, which may be that very part.
+	// imageErr is why a stage of the image has no effect. It fails the health check, which may be that very stage.
 	imageErr error
+	// copyManifests is set if the image's manifests could not be copied when the agent started.
+	copyManifests func() error
 
 	dir  string // the run directory, which a reboot clears
 	loop *controller.Loop
@@ -129,13 +131,28 @@ func (s *stageRunner) beforeRestart(ctx context.Context) error {
 	return s.runWithTimeout(ctx, stageRestart, restartStageTimeout, s.Log)
 }
 
+// requireManifests calls copyManifests. If that fails, as on a full disk, so does the health check until a retry succeeds.
+func (s *stageRunner) requireManifests(copyManifests func() error) {
+	if copyManifests() != nil {
+		s.copyManifests = copyManifests
+	}
+}
+
 // hasCheck reports whether [stageRunner.Check] can fail.
-func (s *stageRunner) hasCheck() bool { return s.imageErr != nil || s.stages.HasStage(stageCheck) }
+func (s *stageRunner) hasCheck() bool {
+	return s.imageErr != nil || s.copyManifests != nil || s.stages.HasStage(stageCheck)
+}
 
 // Check runs the custom health check. It runs twice a minute, so its steps are not logged.
 func (s *stageRunner) Check(ctx context.Context) error {
-	if s.imageErr != nil {
-		return errors.New(sanitize.Line(s.imageErr.Error()))
+	err := s.imageErr
+	if err == nil && s.copyManifests != nil {
+		s.mu.Lock()
+		err = s.copyManifests()
+		s.mu.Unlock()
+	}
+	if err != nil {
+		return errors.New(sanitize.Line(err.Error()))
 	}
 	return s.runWithTimeout(ctx, stageCheck, checks.CustomTimeout, slog.New(slog.DiscardHandler))
 }

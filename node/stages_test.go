@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -135,16 +136,26 @@ stages:
 
 func TestStageRunner_AddsCheckOfSiteToThatOfImage(t *testing.T) {
 	base := loopbackConfig(testToken(t), "", 1)
-	for check, failed := range map[string][]string{"[{name: site, commands: [exit 1]}]": {"image", "site"}, "[]": {"image"}, "": nil} {
+	for check, failed := range map[string][]string{"[{name: site, commands: [exit 1]}]": {"image", "site"}, "[]": {"image"}, "": {"image"}} {
 		site := base + "\nstages:\n  muster.check: " + check
 		s := &stageRunner{config: testConfig(t, site)}
 		s.load(imageSources(t, "stages: {muster.check: [{name: image, commands: [exit 1]}]}", site))
 		err := s.Check(t.Context())
-		require.Equal(t, failed == nil, err == nil, check)
 		for _, name := range failed {
 			require.ErrorContains(t, err, `step "`+name+`"`)
 		}
 	}
+}
+
+func TestStageRunner_FailsCheckUntilManifestsAreCopied(t *testing.T) {
+	s := &stageRunner{config: testConfig(t, loopbackConfig(testToken(t), "", 1))}
+	s.load(config.Sources{})
+	var copyErr error = syscall.ENOSPC
+	s.requireManifests(func() error { return copyErr })
+	require.True(t, s.hasCheck())
+	require.ErrorContains(t, s.Check(t.Context()), copyErr.Error())
+	copyErr = nil
+	require.NoError(t, s.Check(t.Context()))
 }
 
 func TestStageRunner_FailsCheckIfFileOfImageIsSkipped(t *testing.T) {
