@@ -78,7 +78,9 @@ func TestUpgrade_RefusesToRenumberOwnerOfPersistentFiles(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m := bootBroker(t, c.file, c.uid, c.gid)
 			before := m.versions(t)
-			_, err := m.Upgrade(t.Context(), withAccounts("v3", c.passwd, c.group), Options{Stage: true})
+			var steps []string
+			o := Options{Stage: true, Step: func(step string) { steps = append(steps, step) }}
+			_, err := m.Upgrade(t.Context(), withAccounts("v3", c.passwd, c.group), o)
 			if c.refusal == "" {
 				require.NoError(t, err)
 				return
@@ -87,6 +89,7 @@ func TestUpgrade_RefusesToRenumberOwnerOfPersistentFiles(t *testing.T) {
 			require.ErrorIs(t, err, ErrRenumbered)
 			require.ErrorContains(t, err, c.refusal)
 			require.Equal(t, before, m.versions(t), "nothing is left to arm")
+			require.NotContains(t, steps, "mark transition complete", "a power cut would leave it staged")
 		})
 	}
 }

@@ -100,6 +100,9 @@ func (m *Machine) upgrade(ctx context.Context, img Image, boot Boot, store metad
 			}
 		}
 		t := transition{volume: v, o: o, root: m.Root, size: m.slotSize, check: m.contractCheck()}
+		if !wasStaged && state.mustKeepOwners(to.ID, o) {
+			t.accept = func() error { return m.checkOwners(v, boot.Image) }
+		}
 		return v.writable(ctx, func() error {
 			to, err := t.stage(ctx, img)
 			if errors.Is(err, ErrNoSpace) && o.Recovery { // COS_RECOVERY is sized for two images
@@ -122,9 +125,6 @@ func (m *Machine) upgrade(ctx context.Context, img Image, boot Boot, store metad
 			if errors.Is(err, ErrRefused) && o.Stage { // as above; the level never falls
 				hist := state.quarantineUnbootable(to.ID, "its feature level is below the site's", time.Now().UTC())
 				err = errors.Join(err, store.writeHistory(hist))
-			}
-			if err == nil && !wasStaged && state.mustKeepOwners(to.ID, o) {
-				err = m.checkOwners(v, boot.Image)
 			}
 			if err != nil {
 				return errors.Join(err, durable.RemoveIfExists(v.path(transitionSlot)))
