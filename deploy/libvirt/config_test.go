@@ -137,6 +137,9 @@ func TestCheckIsolated_RefusesSettingsOutsideTheFile(t *testing.T) {
 		{file: "usr/local/cloud-config/a.yaml", text: header + "notify.heartbeat: https://customer.example"},
 		{file: "system/oem/a.yaml", text: header + "stages: {boot: [{files: [{path: /oem/a.yaml, content: customer}]}]}"},
 		{file: "usr/lib/muster/cmdline", text: "config_url=https://customer.example"},
+		{file: "etc/muster/a.yaml", text: header + "p2p.disable_dht: true\nk3s.args: [--disable=traefik]", isIsolated: true},
+		{file: "etc/muster/a.yaml", text: header + "k3s.args: [--etcd-s3, --etcd-s3-bucket=customer]"},
+		{file: "none", cmdline: "p2p.disable_dht=false"},
 		{file: "none", cmdline: "p2p.network_token=customer"},
 		{file: "none", cmdline: "cos.setup=https://customer.example"},
 	} {
@@ -150,6 +153,17 @@ func TestCheckIsolated_RefusesSettingsOutsideTheFile(t *testing.T) {
 		}
 		require.ErrorIs(t, err, ErrNotIsolated, c)
 		require.NotContains(t, err.Error(), "customer")
+	}
+}
+
+func TestCheckIsolated_RefusesLinkThatOnlyTheMachineResolves(t *testing.T) {
+	for link, target := range map[string]string{
+		"etc/muster/site.yaml": "/usr/share/acme/site.yaml", "etc/muster": "/usr/share/acme", "usr/local": "/opt",
+	} {
+		root := t.TempDir()
+		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(root, link)), 0o755))
+		require.NoError(t, os.Symlink(target, filepath.Join(root, link)))
+		require.ErrorIs(t, CheckIsolated(root, ""), ErrNotIsolated, link)
 	}
 }
 

@@ -3,6 +3,8 @@ package libvirt
 import (
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -100,6 +102,9 @@ func CheckIsolated(root, extraCmdline string) error {
 	if sources.Inline, err = config.FromCmdline(cmdline + " " + extraCmdline); err != nil {
 		return err
 	}
+	if err := checkLinksStayInside(root); err != nil {
+		return err
+	}
 	for _, dir := range configDirs {
 		sources.Dirs = append(sources.Dirs, filepath.Join(root, dir))
 	}
@@ -110,10 +115,50 @@ func CheckIsolated(root, extraCmdline string) error {
 	if stages.Unreadable {
 		return fmt.Errorf("%w: the image has a cloud-config that is not valid YAML", ErrNotIsolated)
 	}
-	found := removeSettings(stages.Root, outboundKeys)
+	found := append(removeSettings(stages.Root, outboundKeys), overridingSettings(stages.Root)...)
 	if len(found) > 0 {
 		return fmt.Errorf("%w: the image or its kernel arguments set %s. Move that to the site's cloud-config",
 			ErrNotIsolated, strings.Join(found, ", "))
+	}
+	return nil
+}
+
+// overridingSettings returns the names of the settings that would undo those which [Defaults.Isolate] adds.
+func overridingSettings(root *tree.Node) (names []string) {
+	if value := root.Get("p2p").Get("disable_dht"); value != nil {
+		if isDisabled, _ := tree.ParseBool(value.Text); !isDisabled {
+			names = append(names, "p2p.disable_dht")
+		}
+	}
+	for n := range root.Get("k3s").Get("args").All() {
+		if strings.Contains(n.Text, "etcd-s3") {
+			return append(names, "--etcd-s3")
+		}
+	}
+	return names
+}
+
+// checkLinksStayInside refuses a link to a cloud-config that this host would resolve differently from a machine.
+func checkLinksStayInside(root string) error {
+	image, err := os.OpenRoot(root)
+	if err != nil {
+		return err
+	}
+	defer image.Close()
+	for _, dir := range configDirs {
+		err := fs.WalkDir(image.FS(), strings.TrimPrefix(dir, "/"), func(name string, _ fs.DirEntry, err error) error {
+			if err == nil {
+				_, err = image.Stat(name)
+			}
+			if err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return fmt.Errorf("%w: cannot check the image's /%s. If its path has a symbolic link, make that relative: %w",
+					ErrNotIsolated, name, err)
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
 	}
 	return nil
 }
