@@ -28,6 +28,7 @@ var plan = []test{
 	// Add-ons, admission policies and applications.
 	{scenarios, "TestLongAddons_ServeBundleOnNewSite"},
 	{scenarios, "TestLongHardening_ConfinesLANAndPods"},
+	{scenarios, "TestLongImage_BringsItsManifests"},
 	{scenarios, "TestLongTenant_CannotReachNode"},
 	{scenarios, "TestLongStolenWorker_CannotTakeOverCluster"},
 	{scenarios, "TestLongSiteMerge_TellsK3sFromUsers"},
