@@ -1,4 +1,4 @@
-// Command member runs the fake K3s's datastore without Kubernetes, for the power cuts of e2e/two.
+// Command member runs the fake K3s's datastore without Kubernetes, for the power cuts of e2e/tiebreaker.
 //
 //	member DIR NAME IP [PEER-IP]
 //
