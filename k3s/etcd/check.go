@@ -16,6 +16,9 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/snap/snappb"
+	"go.etcd.io/etcd/server/v3/storage/wal"
+	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
+	"go.uber.org/zap"
 )
 
 // Check validates the etcd data in dir as etcd does at startup. The error wraps ErrCorrupt if etcd cannot or must not
@@ -47,15 +50,20 @@ func Check(dir string) error {
 			return err
 		}
 	}
-	snapshots, newest := filepath.Join(dir, "member/snap"), uint64(0)
+	snapshots := filepath.Join(dir, "member/snap")
+	var start walpb.Snapshot
 	for _, s := range sum.snapshots {
 		path := filepath.Join(snapshots, fmt.Sprintf("%016x-%016x.snap", s.Term, s.Index))
-		if s.Index > newest && s.Index <= sum.state.Commit && isValidSnapshot(path) {
-			newest = s.Index
+		if s.Index > start.Index && s.Index <= sum.state.Commit && isValidSnapshot(path) {
+			start = s
 		}
 	}
+	newest := start.Index
 	if newest < from {
 		return fail("the etcd WAL starts at entry %d, and no snapshot covers the earlier entries", from)
+	}
+	if err := replay(dir, start); err != nil {
+		return err
 	}
 	applied, err := readDatabase(filepath.Join(snapshots, "db"), func(_, _ []byte) {})
 	if err != nil {
@@ -79,6 +87,26 @@ func (sum *walSummary) checkFile(path string, newest bool) error {
 	}
 	defer file.Close()
 	return sum.readFile(file, newest)
+}
+
+// replay reads the WAL after a snapshot with the code that etcd starts with. That finds a record whose type is damaged,
+// which no checksum covers. Package wal panics on a malformed record, so call it only once the records have been decoded.
+func replay(dir string, start walpb.Snapshot) error {
+	w, err := wal.OpenForRead(zap.NewNop(), filepath.Join(dir, "member/wal"), start)
+	if err != nil {
+		return err
+	}
+	defer w.Close() // it always fails for a WAL that is only read
+	member, _, _, err := w.ReadAll()
+	switch _, readFailed := errors.AsType[*fs.PathError](err); {
+	case readFailed:
+		return err
+	case err != nil && !errors.Is(err, wal.ErrSnapshotNotFound): // etcd starts without the snapshot's record
+		return fmt.Errorf("%w: etcd WAL: %w", ErrCorrupt, err)
+	case len(member) == 0:
+		return fmt.Errorf("%w: the etcd WAL lacks the member's ID", ErrCorrupt)
+	}
+	return nil
 }
 
 // isValidSnapshot reports whether a snapshot file matches its checksum. etcd ignores those that do not.

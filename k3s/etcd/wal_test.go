@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -137,6 +138,7 @@ func FuzzLog(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
 		dir := writeWAL(t, map[string][]byte{first: text})
+		_ = Check(dir) // it must not panic
 		if marked, err := CommitAll(dir); err != nil || marked == 0 {
 			return
 		}
@@ -144,6 +146,29 @@ func FuzzLog(f *testing.F) {
 		require.NoError(t, sum.checkFile(filepath.Join(dir, first), false))
 		require.Equal(t, sum.last, sum.state.Commit)
 	})
+}
+
+// No checksum covers a record's type, and etcd exits if it meets an unknown one or a gap between entries.
+func TestCheck_RejectsRecordWithDamagedType(t *testing.T) {
+	intact := read(t, committed)
+	// typeOffsets locates the records of each type: after the length come the tag of the type's field, and the type.
+	typeOffsets := map[int64][]int{}
+	for offset := 0; offset < len(intact); {
+		recordType := int64(intact[offset+9])
+		typeOffsets[recordType] = append(typeOffsets[recordType], offset+9)
+		size := int(binary.LittleEndian.Uint32(intact[offset:]))
+		offset += 8 + (size+7)&^7
+	}
+	for name, c := range map[string]struct{ from, to int64 }{
+		"unknown type":        {wal.EntryType, 0},
+		"entry becomes state": {wal.EntryType, wal.StateType},
+		"state becomes ID":    {wal.StateType, wal.MetadataType},
+		"ID becomes state":    {wal.MetadataType, wal.StateType},
+	} {
+		text := bytes.Clone(intact)
+		text[typeOffsets[c.from][0]] = byte(c.to)
+		require.ErrorIs(t, Check(writeWAL(t, map[string][]byte{first: text})), ErrCorrupt, name)
+	}
 }
 
 // A WAL that is behind its database has lost acknowledged entries, and etcd may not notice.

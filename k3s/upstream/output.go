@@ -44,11 +44,15 @@ var logLine = regexp.MustCompile(`^(?:time=(?:"[^"]*"|\S+) )?level=(\w+) msg=("(
 // (k8s.io/client-go/tools/leaderelection, v0.36). The components' own "leaderelection lost" also follows a normal stop.
 var lostLease = regexp.MustCompile(`"Failed to renew lease" lock="([\w/-]+)" err="context deadline exceeded"`)
 
+// etcdFatal matches the last line of the embedded etcd, which logs JSON with zap, before it exits K3s's process.
+var etcdFatal = regexp.MustCompile(`^\{"level":"fatal",.*?"msg":("(?:[^"\\]|\\.)*")`)
+
 // ExitReason returns the last reason for exiting that K3s gives in its log, or "" if there is none. The reason can
 // contain secrets.
 //
 // Errors during start-up are logged as fatal. A component that fails later requests a shutdown, which is logged as an
 // error; some versions quote the reason a second time. Older versions log "kubelet exited: …" and the like.
+// etcd's fatal errors and Go's panics bypass K3s's logger.
 //
 // Source: pkg/cli/cmds/root.go (MustRun), pkg/signals/signals.go, pkg/executor/embed/embed.go. Read for: about v1.34.
 //
@@ -58,6 +62,14 @@ func ExitReason(log string) string {
 	for line := range strings.Lines(log) {
 		if lease := lostLease.FindStringSubmatch(line); lease != nil {
 			reason = "failed to renew the leader lease " + lease[1]
+			continue
+		}
+		if fatal := etcdFatal.FindStringSubmatch(line); fatal != nil {
+			reason = "etcd: " + unquote(fatal[1])
+			continue
+		}
+		if strings.HasPrefix(line, "panic: ") {
+			reason = strings.TrimSpace(line)
 			continue
 		}
 		match := logLine.FindStringSubmatch(line)
@@ -81,11 +93,10 @@ func unquote(text string) string {
 	return text
 }
 
-// HasLostEtcdEntries reports whether the last panic in K3s's log is that of an etcd member whose log is shorter than its
+// HasLostEtcdEntries reports whether K3s last exited with the panic of an etcd member whose log is shorter than its
 // leader remembers (commitTo in go.etcd.io/raft/v3/log.go). The files of such a member can look intact.
 //
 // Test: TestLongDamage_KubernetesFiles.
 func HasLostEtcdEntries(log string) bool {
-	last := log[strings.LastIndex(log, "\npanic: ")+1:]
-	return strings.HasPrefix(last, "panic: tocommit(") && ExitReason(last) == ""
+	return strings.HasPrefix(ExitReason(log), "panic: tocommit(")
 }

@@ -29,6 +29,9 @@ func TestExitReason_ReturnsLastLoggedReason(t *testing.T) {
 		"latest wins":  {at + "level=fatal msg=old\n" + at + `level=error msg="Shutdown request received: new"`, "new"},
 		"lost lease":   {renewal + `err="context deadline exceeded"`, "failed to renew the leader lease kube-system/kube-scheduler"},
 		"ended lease":  {renewal + `err="context canceled"`, ""},
+		"etcd":         {`{"level":"fatal","ts":"2026-03-05T20:00:01Z","msg":"failed to read WAL","error":"why"}`, "etcd: failed to read WAL"},
+		"etcd warning": {`{"level":"warn","ts":"2026-03-05T20:00:01Z","msg":"slow fdatasync"}`, ""},
+		"panic":        {"panic: why\n\ngoroutine 1 [running]:\n", "panic: why"},
 		"signal":       {at + `level=info msg="Shutdown request received"`, ""},
 		"other error":  {at + `level=error msg="Sending HTTP 503 response"`, ""},
 	} {
