@@ -290,7 +290,7 @@ func TestFlash_LeavesUnusableTargetUnchanged(t *testing.T) {
 	require.NoError(t, unix.Mount(o.Target, mounted, "ext4", unix.MS_RDONLY, ""))
 	_, err = Flash(t.Context(), o)
 	require.ErrorIs(t, err, ErrInUse)
-	systemtest.Unmount(t, mounted)
+	require.NoError(t, unix.Unmount(mounted, 0))
 
 	o.Confirm = func(Device) error { return ErrDeclined }
 	_, err = Flash(t.Context(), o)

@@ -36,6 +36,7 @@ var fakeID = image.Identity{ID: strings.Repeat("5e", 32), Version: `v1 "$x`, Pla
 var builtFiles = sync.OnceValues(func() (map[string]string, error) { return buildFiles(os.TempDir()) })
 
 func TestMain(m *testing.M) {
+	systemtest.IsolateMounts()
 	dir, err := os.MkdirTemp("", "deploy-test-")
 	if err == nil {
 		// Use a private directory, so that any leftovers are from this process.

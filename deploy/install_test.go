@@ -78,7 +78,7 @@ func TestInstall_InterruptedDiskIsUnbootableAndRetryable(t *testing.T) {
 			device, at := blockDevice(t, started, 0), t.TempDir()
 			offset := fmt.Sprintf("loop,offset=%d,sizelimit=%d", parts[partPersistent].Start, parts[partPersistent].Size)
 			runTool(t, "mount", "-o", offset, device, at)
-			systemtest.Unmount(t, at)
+			require.NoError(t, unix.Unmount(at, 0))
 			_, installed = probeContents(device, size)
 			require.True(t, installed)
 
@@ -169,7 +169,7 @@ func TestInstall_RejectsDiskInUse(t *testing.T) {
 	mounted := t.TempDir()
 	require.NoError(t, unix.Mount(device, mounted, "ext4", unix.MS_RDONLY, ""))
 	refused("is mounted on " + mounted)
-	systemtest.Unmount(t, mounted)
+	require.NoError(t, unix.Unmount(mounted, 0))
 
 	upper := strings.TrimSpace(runTool(t, "losetup", "-f", "--show", "-o", "1048576", device))
 	refused("backs " + filepath.Base(upper))

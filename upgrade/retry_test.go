@@ -120,6 +120,7 @@ func TestMain(m *testing.M) {
 		fmt.Println(crashWhileWritingSlot(device)) // reached only on error
 		os.Exit(1)
 	}
+	systemtest.IsolateMounts()
 	flag.Parse()
 	if testing.Short() {
 		simulateFileSystems()

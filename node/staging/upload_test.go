@@ -74,7 +74,7 @@ func TestStageUpload_FailsOnFullDisk(t *testing.T) {
 	cache := os.Getenv(machineEnv) + "/images"
 	require.NoError(t, os.Mkdir(cache, 0o700))
 	require.NoError(t, unix.Mount("tmpfs", cache, "tmpfs", 0, "size=4k"))
-	t.Cleanup(func() { systemtest.Unmount(t, cache) })
+	t.Cleanup(func() { require.NoError(t, unix.Unmount(cache, 0)) })
 
 	archive := signedArchive(t)
 	require.ErrorIs(t, upload(t, cache, archive, archive.Size()), unix.ENOSPC)

@@ -3,7 +3,6 @@ package datadisk
 import (
 	"cmp"
 	"context"
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -46,16 +45,9 @@ func newMachine(t *testing.T) *machine {
 	return m
 }
 
-// TestMain runs the tests in a mount namespace of their own. Otherwise the namespaces that other packages' tests create
-// would copy these mounts, and keep the disks busy.
 func TestMain(m *testing.M) {
-	const unshared = "MUSTER_TEST_UNSHARED"
-	flag.Parse()
-	if testing.Short() || os.Getenv(unshared) != "" {
-		os.Exit(m.Run())
-	}
-	err := unix.Exec("/usr/bin/unshare", append([]string{"unshare", "--mount"}, os.Args...), append(os.Environ(), unshared+"=1"))
-	panic(err)
+	systemtest.IsolateMounts()
+	os.Exit(m.Run())
 }
 
 func (m *machine) sh(script string, args ...string) string {

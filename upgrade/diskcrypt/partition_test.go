@@ -28,6 +28,11 @@ import (
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
+func TestMain(m *testing.M) {
+	systemtest.IsolateMounts()
+	os.Exit(m.Run())
+}
+
 // testDisk is a powered-off disk, with one file for each partition, and the TPM of its machine.
 type testDisk struct {
 	dir     string
@@ -96,7 +101,7 @@ func (d testDisk) start(t testing.TB) (p *Partition, off func()) {
 	}
 	return p, func() {
 		require.NoError(t, boot.SyncFS(run))
-		systemtest.Unmount(t, run)
+		require.NoError(t, unix.Unmount(run, 0))
 		for _, loop := range []*os.File{oem, device, inside} {
 			if loop != nil {
 				_ = unix.IoctlSetInt(int(loop.Fd()), unix.LOOP_CLR_FD, 0) // autoclear is the fallback

@@ -13,6 +13,11 @@ import (
 	"github.com/muster-edge/muster/internal/systemtest"
 )
 
+func TestMain(m *testing.M) {
+	systemtest.IsolateMounts()
+	os.Exit(m.Run())
+}
+
 // partition is the path of an ext4 image file.
 type partition string
 

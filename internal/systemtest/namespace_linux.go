@@ -5,35 +5,45 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
 
-// isolatedEnv is set once the process has a network namespace of its own.
-const isolatedEnv = "MUSTER_TEST_ISOLATED"
-
 // IsolateNetwork executes the test binary again, in a network namespace that has only a loopback interface. Call it
 // first in TestMain if a package's tests run a whole agent, which as root would remove the firewall rules and the virtual
 // IP of a host that is itself a node. It does nothing for a process that is not privileged.
-func IsolateNetwork() {
+func IsolateNetwork() { isolate("NETWORK", unix.CLONE_NEWNET, bringLoopbackUp) }
+
+// IsolateMounts executes the test binary again, in a private mount namespace. Call it first in TestMain if a package's
+// tests mount a device and use it again afterwards. A namespace that another package's test creates would otherwise
+// copy the mount. The copy keeps the device busy, and later writes a stale superblock. It does nothing for a process
+// that is not privileged.
+func IsolateMounts() {
+	isolate("MOUNTS", unix.CLONE_NEWNS, func() error { return unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "") })
+}
+
+// isolate executes the test binary again in a new namespace, unless this process or an ancestor has done so.
+func isolate(name string, cloneFlag int, setUp func() error) {
+	isolatedEnv := "MUSTER_TEST_ISOLATED_" + name
 	if os.Getenv(isolatedEnv) != "" {
 		return
 	}
 	// Namespaces are per thread, and only the calling thread survives exec.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	err := unix.Unshare(unix.CLONE_NEWNET)
+	err := unix.Unshare(cloneFlag)
 	if errors.Is(err, unix.EPERM) {
 		return
 	}
 	if err == nil {
-		err = bringLoopbackUp()
+		err = setUp()
 	}
 	self, selfErr := os.Executable()
 	if err = errors.Join(err, selfErr); err == nil {
 		err = unix.Exec(self, os.Args, append(os.Environ(), isolatedEnv+"=1"))
 	}
-	panic(fmt.Errorf("enter a new network namespace: %w", err))
+	panic(fmt.Errorf("isolate the tests' %s: %w", strings.ToLower(name), err))
 }
 
 func bringLoopbackUp() error {
