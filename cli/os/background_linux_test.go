@@ -30,7 +30,6 @@ const fixtureEnv = "MUSTER_TEST_BOX"
 
 func TestMain(m *testing.M) {
 	if len(os.Args) < 3 || os.Args[2] != machine.BackgroundCommand {
-		systemtest.IsolateMounts()
 		machine.RunInBackground = false
 		os.Exit(systemtest.HideServices(m.Run))
 	}

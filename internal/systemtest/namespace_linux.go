@@ -17,10 +17,20 @@ func IsolateNetwork() { isolate("NETWORK", unix.CLONE_NEWNET, bringLoopbackUp) }
 
 // IsolateMounts executes the test binary again, in a private mount namespace. Call it first in TestMain if a package's
 // tests mount a device and use it again afterwards. A namespace that another package's test creates would otherwise
-// copy the mount. The copy keeps the device busy, and later writes a stale superblock. It does nothing for a process
-// that is not privileged.
-func IsolateMounts() {
-	isolate("MOUNTS", unix.CLONE_NEWNS, func() error { return unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "") })
+// copy the mount. The copy keeps the device busy, and later writes a stale superblock. The namespace also has its own
+// /run/muster, because the host may be a node. It does nothing for a process that is not privileged.
+func IsolateMounts() { isolate("MOUNTS", unix.CLONE_NEWNS, hideRunDirs) }
+
+func hideRunDirs() error {
+	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
+		return err
+	}
+	for _, dir := range []string{"/run/muster", "/run/muster-keys"} {
+		if err := errors.Join(os.MkdirAll(dir, 0o755), unix.Mount("tmpfs", dir, "tmpfs", 0, "mode=755")); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // isolate executes the test binary again in a new namespace, unless this process or an ancestor has done so.

@@ -11,8 +11,9 @@ var serviceTools = []string{"systemctl", "systemd-run", "journalctl", "networkct
 
 // HideServices calls run with a PATH in which systemctl and similar programs only fail, as on a machine without
 // systemd. Call it from TestMain if a package's tests run a whole agent or command, because contributors run them as
-// root. A test can still put its own fake first in PATH.
+// root. A test can still put its own fake first in PATH. It first calls [IsolateMounts].
 func HideServices(run func() int) int {
+	IsolateMounts()
 	dir, err := os.MkdirTemp("", "muster-services-")
 	if err != nil {
 		panic(err)
