@@ -87,7 +87,8 @@ type agedShop struct {
 }
 
 func startAgedShop(t *testing.T, boxes int, kubernetes bool) *agedShop {
-	s := &agedShop{remoteShop: startRemoteShop(t, boxes, kubernetes), kubernetes: kubernetes, older: map[string][]byte{}}
+	shop := startRemoteShop(t, boxes, kubernetes, withLoad(150))
+	s := &agedShop{remoteShop: shop, kubernetes: kubernetes, older: map[string][]byte{}}
 	s.undo = func() error { return nil }
 	_, s.bob = s.addAdmin("bob")
 	if kubernetes {

@@ -154,6 +154,7 @@ type siteOptions struct {
 	hasRealPods bool
 	// For the scheduler.
 	k3sServers  int
+	extraCost   int
 	hasPriority bool
 }
 

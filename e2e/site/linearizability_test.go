@@ -108,7 +108,7 @@ func startFaultySite(t *testing.T, shape siteShape, seed uint64) *faultySite {
 	config.KubeVIP = map[string]any{"eip": labVIP}
 	config.ReplaceAfter = 45 * time.Second // outlasts one fault, but not always three
 	s := &faultySite{
-		mastersSite: shape.start(t, config, t.TempDir()), shape: shape, rand: rand.New(rand.NewPCG(seed, 0)),
+		mastersSite: shape.start(t, config, t.TempDir(), withLoad(400)), shape: shape, rand: rand.New(rand.NewPCG(seed, 0)),
 		clients: map[string]*nodeClients{}, faults: map[string]int{},
 	}
 	if s.witness != nil {

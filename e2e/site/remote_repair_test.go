@@ -45,14 +45,14 @@ type remoteShop struct {
 	laptop shopLaptop
 }
 
-func startRemoteShop(t *testing.T, boxes int, kubernetes bool) *remoteShop {
+func startRemoteShop(t *testing.T, boxes int, kubernetes bool, change ...siteOption) *remoteShop {
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes, config.Masters = !kubernetes, boxes, boxes-1
 	k3s := withoutK3sBinary
 	if kubernetes {
 		k3s = withRealPods
 	}
-	s := &remoteShop{testSite: startSite(t, boxes, config, k3s, withImage(buildImage(t, "v1", nil)))}
+	s := &remoteShop{testSite: startSite(t, boxes, config, append(change, k3s, withImage(buildImage(t, "v1", nil)))...)}
 	address, err := s.SwitchAddr()
 	require.NoError(t, err)
 	s.laptop = shopLaptop{s.Lab, t.TempDir()}

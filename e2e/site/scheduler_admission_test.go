@@ -60,10 +60,11 @@ func TestScheduler_AdmitsSitesByCost(t *testing.T) {
 		want   int
 	}{
 		{"sites with K3s on an idle host", heavySite, 0.1, nil, 8},
-		{"sites with K3s on a busy host", heavySite, 0.9, nil, 3},
-		{"sites with K3s on a host whose load is unknown", heavySite, 0, fs.ErrNotExist, 3},
+		{"sites with K3s on a busy host", heavySite, 0.9, nil, 1},
+		{"sites with K3s on a host whose load is unknown", heavySite, 0, fs.ErrNotExist, 1},
 		{"sites without K3s on an idle host", lightSite, 0.1, nil, 24},
-		{"sites without K3s on a busy host", lightSite, 0.9, nil, 10},
+		{"sites without K3s on a busy host", lightSite, 0.9, nil, 5},
+		{"sites with K3s that would make the host busy", heavySite, 0.8, nil, 1},
 		{"sites that exceed the budget", siteRequest{cost: 5000, duration: time.Minute}, 0, nil, 1},
 	} {
 		_, peak := simulateSites(t, c.cpuUse, c.cpuErr, slices.Repeat([]siteRequest{c.site}, 30))
@@ -83,7 +84,7 @@ func TestScheduler_IgnoresLullsOfBusyHost(t *testing.T) {
 		}}
 		go c.run(t.Context())
 		c.acquire(&siteRequest{test: "TestFirst", cost: busyBudgetPerCore * c.cores})
-		second := &siteRequest{test: "TestSecond", cost: 1, admitted: make(chan struct{})}
+		second := &siteRequest{test: "TestSecond", cost: heavySite.cost, admitted: make(chan struct{})}
 		c.mu.Lock()
 		c.queue = append(c.queue, second)
 		c.mu.Unlock()
@@ -92,6 +93,12 @@ func TestScheduler_IgnoresLullsOfBusyHost(t *testing.T) {
 		defer c.mu.Unlock()
 		require.Equal(t, []*siteRequest{second}, c.queue)
 	})
+}
+
+func TestScheduler_CountsSitesWhoseLoadHasNotShown(t *testing.T) {
+	short := siteRequest{cost: 500, duration: siteRampUp / 2}
+	_, peak := simulateSites(t, 0.2, nil, slices.Repeat([]siteRequest{short}, 10))
+	require.Equal(t, 2, peak, "400 are in use, and a third site would exceed 1800")
 }
 
 func TestScheduler_StartsLongestScenarioFirst(t *testing.T) {

@@ -21,6 +21,7 @@ const (
 	nodeCost      = 15 // an agent, and the test's polling of it
 	k3sServerCost = 85
 	realPodsCost  = 25 // for each node
+	addonsCost    = 150
 	// realK3sFactor is a guess of how much more a site with a real K3s costs.
 	realK3sFactor = 3
 )
@@ -30,14 +31,16 @@ const (
 	// measured load stops the admission first.
 	budgetPerCore = 1200
 	// busyBudgetPerCore applies while the host is busy. It lets the suite end even if other programs keep the host busy.
-	busyBudgetPerCore = 500
-	// maxCPUUse is the share of the host's CPU time above which the host is busy. The rest is headroom for the running
-	// sites: a starved node misses its lease renewals and Raft timeouts.
-	maxCPUUse = 0.8
-	// The use of CPU must be below maxCPUUse on average over both windows. The short one shows the latest sites. The long
+	busyBudgetPerCore = 250
+	// maxUsePerCore limits the measured use of CPU, plus the costs of the sites that it does not show yet. The rest is
+	// headroom for the running sites: a starved node misses its lease renewals and Raft timeouts.
+	maxUsePerCore = 900
+	// The measured use is the higher of its averages over two windows. The short one shows the latest sites. The long
 	// one hides the lulls of an overloaded host, each of which would otherwise admit one more site.
 	shortLoadWindow = 4 * time.Second
 	longLoadWindow  = 40 * time.Second
+	// siteRampUp is how long a new site takes to reach its full load.
+	siteRampUp = 30 * time.Second
 	// serverRampUp delays the next site with K3s, per K3s server and divided by the number of cores. A site elects its
 	// masters before it starts K3s, so its load does not show at once.
 	serverRampUp = 8 * time.Second
@@ -50,13 +53,18 @@ func withK3sServers(count int) siteOption {
 	return func(o *siteOptions) { o.k3sServers = count }
 }
 
+// withLoad adds to the cost of a site that does not mostly wait, because its scenario keeps sending requests or rebooting.
+func withLoad(cost int) siteOption {
+	return func(o *siteOptions) { o.extraCost += cost }
+}
+
 // withPriority puts a site at the front of the queue. It is for a site that other scenarios wait for.
 func withPriority(o *siteOptions) { o.hasPriority = true }
 
 // cost estimates the site's use of CPU. Nodes that the scenario adds later count only if they run a K3s server.
 func (o *siteOptions) cost() int {
 	nodes := max(1, o.Nodes, o.k3sServers)
-	cost := nodes*nodeCost + o.k3sServers*k3sServerCost
+	cost := nodes*nodeCost + o.k3sServers*k3sServerCost + o.extraCost
 	if o.hasRealPods {
 		cost += nodes * realPodsCost
 	}
@@ -105,6 +113,7 @@ type siteRequest struct {
 	cost       int
 	k3sServers int
 	admitted   chan struct{}
+	startedAt  time.Time
 }
 
 // acquire waits until a site is admitted. release may be called more than once.
@@ -144,7 +153,11 @@ func (c *cpuScheduler) run(ctx context.Context) {
 		}
 		now, err := c.cpuTime()
 		samples = within(longLoadWindow, append(samples, now))
-		c.admitNext(err != nil || showBusyHost(samples) || showBusyHost(within(shortLoadWindow, samples)))
+		usePerCore := max(averageUse(samples), averageUse(within(shortLoadWindow, samples)))
+		if err != nil {
+			usePerCore = maxUsePerCore
+		}
+		c.admitNext(usePerCore * c.cores)
 	}
 }
 
@@ -153,33 +166,38 @@ func within(window time.Duration, samples []cpuTime) []cpuTime {
 	return samples[max(0, len(samples)-1-int(window/admissionInterval)):]
 }
 
-func showBusyHost(samples []cpuTime) bool {
+// averageUse returns the use of a core between the first and the last sample, in thousandths.
+func averageUse(samples []cpuTime) int {
 	first, last := samples[0], samples[len(samples)-1]
-	return float64(last.busy-first.busy) > maxCPUUse*float64(last.total-first.total)
+	return int(1000 * (last.busy - first.busy) / max(1, last.total-first.total))
 }
 
-// admitNext starts the first site in the queue, if there is room for it.
-func (c *cpuScheduler) admitNext(isBusy bool) {
+// admitNext starts the first site in the queue, if there is room for it. use is in thousandths of a core.
+func (c *cpuScheduler) admitNext(use int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.queue) > 0 && c.hasRoom(c.queue[0], isBusy) {
+	if len(c.queue) > 0 && c.hasRoom(c.queue[0], use) {
 		c.start(c.queue[0])
 		c.queue = c.queue[1:]
 	}
 }
 
 // hasRoom reports whether a site may start now. The caller holds mu.
-func (c *cpuScheduler) hasRoom(next *siteRequest, isBusy bool) bool {
+func (c *cpuScheduler) hasRoom(next *siteRequest, use int) bool {
 	cost := next.cost
+	expectedUse := use + next.cost
 	for _, r := range c.running {
 		cost += r.cost
+		if time.Since(r.startedAt) < siteRampUp {
+			expectedUse += r.cost
+		}
 	}
 	switch {
 	case len(c.running) == 0:
 		return true
 	case next.k3sServers > 0 && time.Now().Before(c.rampUpEnd):
 		return false
-	case isBusy:
+	case expectedUse > maxUsePerCore*c.cores:
 		return cost <= busyBudgetPerCore*c.cores
 	default:
 		return cost <= budgetPerCore*c.cores
@@ -188,6 +206,7 @@ func (c *cpuScheduler) hasRoom(next *siteRequest, isBusy bool) bool {
 
 // start admits a site. The caller holds mu.
 func (c *cpuScheduler) start(request *siteRequest) {
+	request.startedAt = time.Now()
 	c.running = append(c.running, request)
 	if request.k3sServers > 0 {
 		c.rampUpEnd = time.Now().Add(serverRampUp * time.Duration(request.k3sServers) / time.Duration(c.cores))
