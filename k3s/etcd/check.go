@@ -62,9 +62,6 @@ func Check(dir string) error {
 	if newest < from {
 		return fail("the etcd WAL starts at entry %d, and no snapshot covers the earlier entries", from)
 	}
-	if err := replay(dir, start); err != nil {
-		return err
-	}
 	applied, err := readDatabase(filepath.Join(snapshots, "db"), func(_, _ []byte) {})
 	if err != nil {
 		return err
@@ -77,7 +74,7 @@ func Check(dir string) error {
 	if applied > max(sum.last, newest) {
 		return fail("%w: it ends at entry %d, but the database is at entry %d", ErrTruncated, sum.last, applied)
 	}
-	return nil
+	return replay(dir, start)
 }
 
 func (sum *walSummary) checkFile(path string, newest bool) error {

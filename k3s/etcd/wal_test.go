@@ -191,4 +191,6 @@ func TestCheck_RejectsWALBehindDatabase(t *testing.T) {
 		require.NoError(t, db.Close())
 		require.Equal(t, damaged, errors.Is(Check(dir), ErrCorrupt), "entry %d is applied", applied)
 	}
+	require.NoError(t, os.Truncate(filepath.Join(dir, first), 0))
+	require.ErrorIs(t, Check(dir), ErrTruncated)
 }
