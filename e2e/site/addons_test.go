@@ -37,7 +37,7 @@ func withAddons(t testing.TB) siteOption {
 	dir := runBuildScript(t, "../addons/build")
 	return func(o *siteOptions) {
 		o.hasRealPods = true
-		o.extraCost += addonsCost
+		withLoad(addonsCost)(o)
 		o.Env = append(o.Env, "K3SLAB_ADDONS="+dir)
 		withDir(dir)(o)
 	}

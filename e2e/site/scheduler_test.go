@@ -20,8 +20,8 @@ import (
 const (
 	nodeCost      = 15 // an agent, and the test's polling of it
 	k3sServerCost = 85
-	realPodsCost  = 25 // for each node
-	addonsCost    = 150
+	realPodsCost  = 25  // for each node
+	addonsCost    = 150 // an estimate
 	// realK3sFactor is a guess of how much more a site with a real K3s costs.
 	realK3sFactor = 3
 )
@@ -53,7 +53,7 @@ func withK3sServers(count int) siteOption {
 	return func(o *siteOptions) { o.k3sServers = count }
 }
 
-// withLoad adds to the cost of a site that does not mostly wait, because its scenario keeps sending requests or rebooting.
+// withLoad adds an estimate to the cost of a site that does not mostly wait, such as one that keeps rebooting.
 func withLoad(cost int) siteOption {
 	return func(o *siteOptions) { o.extraCost += cost }
 }
@@ -172,18 +172,18 @@ func averageUse(samples []cpuTime) int {
 	return int(1000 * (last.busy - first.busy) / max(1, last.total-first.total))
 }
 
-// admitNext starts the first site in the queue, if there is room for it. use is in thousandths of a core.
+// admitNext starts the first site in the queue, if the host has CPU for it. use is in thousandths of a core.
 func (c *cpuScheduler) admitNext(use int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.queue) > 0 && c.hasRoom(c.queue[0], use) {
+	if len(c.queue) > 0 && c.canAdmit(c.queue[0], use) {
 		c.start(c.queue[0])
 		c.queue = c.queue[1:]
 	}
 }
 
-// hasRoom reports whether a site may start now. The caller holds mu.
-func (c *cpuScheduler) hasRoom(next *siteRequest, use int) bool {
+// canAdmit reports whether a site may start now. The caller holds mu.
+func (c *cpuScheduler) canAdmit(next *siteRequest, use int) bool {
 	cost := next.cost
 	expectedUse := use + next.cost
 	for _, r := range c.running {
