@@ -92,7 +92,10 @@ RUN /usr/lib/muster/adopt / $VERSION
 	require.Equal(t, "added", m.sh("cat /opt/vendor/till.conf"))
 	require.Equal(t, "maxauthtries 4", m.sh("sshd -G | grep maxauthtries"))
 	require.Equal(t, hostKeys, m.sh(listHostKeys), "adopt must remove the keys of the build")
-	m.sh("grep -w localhost /etc/hosts && grep ^nameserver /etc/resolv.conf")
+	m.sh("grep -w localhost /etc/hosts")
+	// /etc/resolv.conf must list the servers of systemd-resolved, and the network's DHCP server names none.
+	m.sh("resolvectl dns " + m.waitDHCP() + " " + vm.Host.String())
+	m.waitOutput(shellTimeout, "grep ^nameserver /etc/resolv.conf", vm.Host.String())
 	require.Contains(t, m.sh("cat /proc/cmdline"), "pcie_aspm=off")
 	m.sh("test -d /sys/module/nbd")
 	t.Log(m.sh(iscsiLoopback))
