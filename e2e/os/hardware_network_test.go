@@ -249,7 +249,9 @@ func TestWiFi_NodeSurvivesUpgradeAndWrongPassword(t *testing.T) {
 		muster config apply --yes /run/next.yaml </dev/null >/dev/null 2>&1 &`)
 	l.eventually(fallbackTimeout, "the trial and the rollback", func() bool { return l.Boots() == boots+2 })
 	l.waitReady()
-	require.Contains(t, l.sh("journalctl -b -1 -u muster"), condition.ConfigLostRelays.New().String())
+	// The node has lost its relay too, but the router explains that.
+	routerLost := condition.RouterLost.New("error", "there is no IPv4 default route")
+	require.Contains(t, l.sh("journalctl -b -1 -u muster"), routerLost.String())
 	l.sh("! grep -q mistaken /etc/wpa_supplicant/wpa_supplicant.conf")
 	require.Equal(t, "ok\n", l.mustRun("", l.ssh("echo ok")...))
 }
