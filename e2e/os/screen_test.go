@@ -35,9 +35,12 @@ func TestScreen_ShowsStateOfMachine(t *testing.T) {
 	m.saveScreenshot("boot")
 	m.sh(`printf '[Resolve]\nDNS=` + vm.Host.String() + `\n' >/etc/systemd/resolved.conf; systemctl restart systemd-resolved`)
 	m.waitReady()
-	name := m.status().Hostname
-	identity := "Site berlin Name " + name + " Serial PF3XK9T2 Version v1"
-	m.expectScreen("healthy", "State HEALTHY", identity, "Link OK", "Address 10.77.0.", "Gateway OK", "DNS OK Relay OK")
+	node := m.status()
+	name := node.Hostname
+	labels := "Site berlin Name " + name + " Serial PF3XK9T2"
+	withAgent := labels + " ID " + node.ID + " Version v1"
+	withoutAgent := labels + " Version v1" // only the agent knows the ID
+	m.expectScreen("healthy", "State HEALTHY", withAgent, "Link OK", "Address 10.77.0.", "Gateway OK", "DNS OK Relay OK")
 	assert.NotRegexp(t, `Linux version|Started `, m.Console().String(), "the boot is quiet")
 
 	// The relay's connection times out during the next step.
@@ -45,7 +48,7 @@ func TestScreen_ShowsStateOfMachine(t *testing.T) {
 	monitor("sendkey spc 20")
 	monitor("sendkey scroll_lock 20")
 	m.sh("systemctl kill --kill-whom=main -s STOP muster")
-	m.expectScreen("agent-hung", "State AGENT DOWN", "does not respond", identity)
+	m.expectScreen("agent-hung", "State AGENT DOWN", "does not respond", withoutAgent)
 	m.sh("systemctl kill --kill-whom=main -s CONT muster")
 	m.expectScreen("no-uplink", "State NO INTERNET", "Gateway OK", "DNS FAILED Relay FAILED")
 	firewall("delete table inet uplink")
@@ -56,7 +59,7 @@ func TestScreen_ShowsStateOfMachine(t *testing.T) {
 	t.Log(m.sh("cat /proc/uptime; systemctl show -p CPUUsageNSec -p MemoryCurrent -p NRestarts muster-screen muster"))
 
 	m.sh("systemctl stop muster && mv /usr/local/.muster /usr/local/old && touch /usr/local/.muster && systemctl start muster")
-	m.expectScreen("agent-failed", "State AGENT DOWN", "stopped with an error", identity)
+	m.expectScreen("agent-failed", "State AGENT DOWN", "stopped with an error", withoutAgent)
 
 	// Without its state, the machine is a spare for a site that admits nobody.
 	startClosedSite(t, net, config)
