@@ -56,11 +56,11 @@ wear: lab ## bytes that an idle site with PostgreSQL writes per day, over N (1) 
 
 .PHONY: vip
 vip: lab ## moves of the virtual IP during N (30) seconds of 10 % loss, and N outages of one second (2 minutes)
-	$(call bench,e2e/site,^BenchmarkVIPOutage$$,$(or $(N),30))
+	$(call scenario,^BenchmarkVIPOutage$$,$(or $(N),30))
 
 .PHONY: scale
 scale: lab ## first boot and power cut of 10, 30 and 60 nodes, N times each (3; 15 minutes; BENCH=30 selects a size)
-	$(call bench,e2e/site,^BenchmarkScale$$/$(BENCH),$(or $(N),3))
+	$(call scenario,^BenchmarkScale$$/$(BENCH),$(or $(N),3))
 
 .PHONY: workers
 workers: lab ## the cost of an idle worker among 10, 30 and 60 nodes, N times each (5; 50 minutes)
