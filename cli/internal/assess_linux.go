@@ -34,7 +34,7 @@ unless the image is already marked good or there is no good image to roll back t
 			if err := check.Run(c.Context(), assessment.ConfigTrial{Store: machine.NewConfigStore(c)}); err != nil {
 				return err
 			}
-			if assessment.IsUnitActivating(c.Context(), assessment.BootStageUnit) {
+			if assessment.IsBootStageRunning(c.Context()) {
 				return nil // the agent waits for the boot stage without a time limit
 			}
 			image := assessment.ImageTrial{Slots: upgrade.Local(), Deadline: defaultDeadline}

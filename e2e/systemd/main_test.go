@@ -16,6 +16,7 @@ import (
 
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/release"
+	"github.com/muster-edge/muster/node/controller/assessment"
 )
 
 // TestMain is also the entry point of the helpers in the container: the fake K3s, and the driver, which runs one
@@ -29,6 +30,8 @@ func TestMain(m *testing.M) {
 		}
 	case "k3s":
 		fakeK3s(os.Args[1:])
+	case "is-network-stage-pending":
+		fmt.Print(assessment.IsNetworkStagePending(context.Background()))
 	case "releases":
 		panic(serveReleases())
 	case "containerd-shim-runc-v2":

@@ -156,14 +156,15 @@ func (t ConfigTrial) fail(ctx context.Context, c AgentCheck, reason condition.Co
 	return c.Host.Reboot(ctx) // the cause may be outside the agent
 }
 
-// The systemd units of the cloud-config stages that run during boot.
-const (
-	BootStageUnit    = "cos-setup-boot.service"
-	NetworkStageUnit = "cos-setup-network.service"
-)
-
-// IsUnitActivating reports whether the unit of a stage is running.
-func IsUnitActivating(ctx context.Context, unit string) bool {
-	out, _ := host.Systemctl(ctx, "is-active", unit) // fails unless it is active
+// IsBootStageRunning reports whether the cloud-config's boot stage has begun, and has not ended.
+func IsBootStageRunning(ctx context.Context) bool {
+	out, _ := host.Systemctl(ctx, "is-active", "cos-setup-boot.service") // fails unless it is active
 	return strings.TrimSpace(out) == "activating"
+}
+
+// IsNetworkStagePending reports whether the cloud-config's network stage is running, or is still waiting for the
+// network. The unit is inactive during that wait, but has a job in both cases. It is false without systemd.
+func IsNetworkStagePending(ctx context.Context) bool {
+	job, err := host.Systemctl(ctx, "show", "--property=Job", "--value", "cos-setup-network.service")
+	return err == nil && strings.TrimSpace(job) != ""
 }

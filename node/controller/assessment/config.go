@@ -102,9 +102,9 @@ func (a *ConfigAssessor) assess(ctx context.Context) (condition.List, error) {
 
 // observe also checks that the network works as it did before the trial.
 func (a *ConfigAssessor) observe(ctx context.Context, before trial.Options) Observation {
-	if before.Reboot && IsUnitActivating(ctx, NetworkStageUnit) {
+	if before.Reboot && IsNetworkStagePending(ctx) {
 		return Observation{FailedCheck: condition.TypeNodeStarting.Pending(
-			"The cloud-config's network stage is still running.")}
+			"The cloud-config's network stage has not finished.")}
 	}
 	o := a.Node.Observe(ctx)
 	o.Failures = slices.DeleteFunc(o.Failures, func(f health.Failure) bool {

@@ -502,7 +502,7 @@ func (c *Controller) recordStartupTime(ctx context.Context, s *site.Snapshot) {
 	if _, err := c.Store.TimeToReady(); err == nil {
 		return
 	}
-	if own, _ := s.Facts(s.Self); own.Ready && !assessment.IsUnitActivating(ctx, assessment.NetworkStageUnit) {
+	if own, _ := s.Facts(s.Self); own.Ready && !assessment.IsNetworkStagePending(ctx) {
 		if err := c.Store.MarkReady(); err != nil {
 			c.Log.Debug("cannot record the startup time", "error", err)
 		}
