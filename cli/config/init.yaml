@@ -54,7 +54,7 @@ k3s:
 # Names, roles, labels and taints of particular machines. The others are muster-1, muster-2 and so on.
 # nodes: {nuc1: {mac: "52:54:00:12:34:56", role: master}}
 
-# Format an empty second disk once, and mount it. This excludes disk encryption.
+# Format an empty second disk once, and mount it.
 # data_disk: {path: /var/lib/longhorn}
 
 # Install each of Muster's releases for this minor version of Kubernetes. Once the site runs, uncomment
