@@ -148,6 +148,7 @@ test-properties: ## run the long property tests and simulations, which need no r
 	$(GO) test $(TESTFLAGS) -timeout 60m -run KeepsGuarantees ./roles/planner -rapid.checks=20000
 	$(GO) test $(TESTFLAGS) -timeout 30m -run 'Guarantees|FixedPoint' ./roles/rollout -rapid.checks=10000
 	$(GO) test $(TESTFLAGS) -timeout 30m -run KeepGuaranteesTogether ./node/site -rapid.checks=10000
+	$(GO) test $(TESTFLAGS) -timeout 30m -run KeepsGuarantees ./node/controller/workloadtrial -rapid.checks=5000
 	MUSTER_SIM_SEEDS=$${MUSTER_SIM_SEEDS:-200} $(GO) test $(TESTFLAGS) -timeout 60m -run 'UnderFaults|OverlappingViews|ClockSkew|Deterministic' -skip '^TestLong' ./e2e/sim
 	MUSTER_SIM_SEEDS=20 $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestSim_SimultaneousBoot' ./e2e/sim
 	packages=$$(hack/packages simulated) && $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$packages

@@ -281,16 +281,24 @@ func (s *simulation) step(ctx context.Context) {
 	s.in.State = rollout.Apply(s.in.State, decisions...)
 }
 
-// brokenPod returns a pod of a member that does not work on an online node, or "".
+// brokenPod returns a pod of a member that does not work on an online node, or "". A replica that did not work when the
+// baseline was recorded, because its node was offline, may still be starting.
 func (s *simulation) brokenPod(baseline rollout.Members) string {
 	for i, app := range s.apps {
-		_, isMember := baseline[uint32(i)]
+		before, isMember := baseline[uint32(i)]
 		_, isRequestMember := baseline[uint32(100+i)]
+		ready := 0
+		for _, p := range app.pods {
+			if app.observe(p).NotReady == "" {
+				ready++
+			}
+		}
 		for _, p := range app.pods {
 			last := s.nodes[len(s.nodes)-1]
 			isLeftOut := s.isIn(s.outage) && (p.node == "" || p.node == last.Name)
 			isReady := app.observe(p).NotReady == ""
-			if !isLeftOut && ((isMember && !isReady) || (isRequestMember && isReady && p.effect == failsRequests)) {
+			mayBeStarting := app.kind == "Deployment" && p.effect == noEffect && ready >= before
+			if !isLeftOut && ((isMember && !isReady && !mayBeStarting) || (isRequestMember && isReady && p.effect == failsRequests)) {
 				return p.uid
 			}
 		}
