@@ -158,9 +158,11 @@ func (w *watcher) watch(ctx context.Context) {
 	o := &observer{root: w.root, timeout: observeTimeout}
 	defer o.close()
 	var lastChange time.Time // of the state
+	var readySince time.Time
 	for {
 		w.mu.Lock()
 		spec, version, generation, crashes := w.spec, w.version, w.generation, w.crashes
+		wasReady := w.state.NodeReady
 		w.mu.Unlock()
 		var now State
 		if spec == nil {
@@ -201,11 +203,14 @@ func (w *watcher) watch(ctx context.Context) {
 		if changed {
 			w.changed.Notify()
 		}
+		if !wasReady {
+			readySince = time.Now()
+		}
 		interval := readyPollInterval
 		switch {
 		case spec == nil:
 			interval = unmanagedPollInterval
-		case !now.NodeReady, !now.PodsReported:
+		case isStarting(now, time.Since(readySince)):
 			interval = startingInterval(o.statusCost)
 		}
 		timer := time.NewTimer(interval)
@@ -218,6 +223,13 @@ func (w *watcher) watch(ctx context.Context) {
 		}
 		timer.Stop()
 	}
+}
+
+// isStarting reports whether K3s has yet to show that it keeps running. Right after a restart, the Node still has the
+// previous kubelet's Ready condition, and the new one may be about to reject a setting. A health check must not pass on
+// that one poll.
+func isStarting(state State, readyFor time.Duration) bool {
+	return !state.NodeReady || !state.PodsReported || readyFor < healthyPeriod
 }
 
 // startingInterval returns the pause between polls of a starting K3s, given how long systemctl took. The agent has a
