@@ -74,7 +74,12 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 		}
 		resp.Machines = append(resp.Machines, row)
 	}
-	switch failed := s.RolloutState.Failure(rollout.Configuration(wanted.ID())); {
+	failed := s.RolloutState.Failure(rollout.Configuration(wanted.ID()))
+	if rejection == nil && isHeldByAppliedNode(resp.Machines, failed.Node) {
+		rejection = condition.List{condition.ConfigHalted.New("node", failed.Node), condition.TypeRolloutHalted.Pending(
+			"The node keeps it, because it passed the health check, but the node is no longer healthy.")}
+	}
+	switch {
 	case wanted.Number == 0:
 	case rejection != nil && (failed.Node != "" || !progressing):
 		resp.State, resp.Conditions = api.ConfigurationHalted, rejection.Explain(now.Name)
@@ -92,6 +97,15 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 		resp.State = api.ConfigurationProgressing
 	}
 	return resp
+}
+
+// isHeldByAppliedNode reports whether nodes wait because of one that has accepted the configuration, and then failed.
+func isHeldByAppliedNode(rows []api.ConfigurationMachine, failedID string) bool {
+	hasApplied := func(m api.ConfigurationMachine) bool {
+		return m.ID == failedID && (m.Step == api.ConfigurationApplied || m.Step == api.ConfigurationPartial)
+	}
+	isHeld := func(m api.ConfigurationMachine) bool { return m.Conditions.Has(condition.ConfigFailedOnPeer) }
+	return slices.ContainsFunc(rows, hasApplied) && slices.ContainsFunc(rows, isHeld)
 }
 
 // configurationStep returns how far a node is with the site's configuration, and the conditions that explain it.

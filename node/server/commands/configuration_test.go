@@ -382,3 +382,29 @@ func TestConfigurationPlan_NamesKeysWithoutEffectOnPackageInstallation(t *testin
 	require.Equal(t, api.ConfigurationPartial, step)
 	require.Equal(t, want.List(), conditions)
 }
+
+// Without a halt, `config apply` would wait for ever for the nodes that the failure holds back.
+func TestIsHeldByAppliedNode_FollowsThePlanner(t *testing.T) {
+	subject := rollout.Configuration("2")
+	failed := &rollout.Machine{ID: "a", Alive: true, Configuration: rollout.ConfigurationStatus{ID: "2"}}
+	next := &rollout.Machine{ID: "b", Alive: true, HealthyFor: time.Hour, Configuration: rollout.ConfigurationStatus{ID: "1"}}
+	next.Request.Subject = subject
+	now := rollout.Input{Configuration: "2", Machines: []*rollout.Machine{failed, next}}
+	now.State = rollout.Apply(now.State, rollout.RecordFailure{Failure: rollout.Failure{Subject: subject, Node: failed.ID}})
+	isHeld := func() bool {
+		var rows []api.ConfigurationMachine
+		for _, m := range now.Machines {
+			step, conditions := configurationStep(now, m)
+			rows = append(rows, api.ConfigurationMachine{ID: m.ID, Step: step, Conditions: conditions.Explain(now.Name)})
+		}
+		return isHeldByAppliedNode(rows, failed.ID)
+	}
+	require.True(t, isHeld())
+
+	failed.Configuration.Pending = "2"
+	require.False(t, isHeld(), "a node that is still testing may yet report why it rolls back")
+
+	failed.Configuration.Pending = ""
+	failed.HealthyFor = time.Hour
+	require.False(t, isHeld(), "the node was only slow")
+}
