@@ -67,9 +67,9 @@ func TestSystemd_ReportsRestartsAndExitReason(t *testing.T) {
 	s.journal = func(_ context.Context, unit string) (string, error) {
 		return "time=now level=fatal msg=" + unit, nil
 	}
-	running, restarts, err := s.status(t.Context(), Agent)
+	pid, restarts, err := s.status(t.Context(), Agent)
 	require.NoError(t, err)
-	require.True(t, running)
+	require.Equal(t, 7, pid)
 	require.Equal(t, 3, restarts)
 	require.Equal(t, "k3s-agent.service", s.exitReason(t.Context(), Agent))
 }

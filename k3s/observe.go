@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/k3s/kubeapi"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
@@ -27,6 +28,8 @@ type observer struct {
 	timeout time.Duration
 	// statusCost is how long the last query of systemd took.
 	statusCost time.Duration
+	// pid is the K3s process of this poll, and renewedBy the last one that is known to have renewed the Node's lease.
+	pid, renewedBy int
 	// client is reused between polls.
 	client *kubeapi.Client
 	// apiResponded reports whether an API server responded to the last poll.
@@ -122,7 +125,27 @@ func (o *observer) checkReady(
 	if unready := now.checkReady(name, boot); !unready.IsZero() {
 		return unready, nil
 	}
-	return o.lease.check(ctx, c, role, name)
+	if stale, err := o.lease.check(ctx, c, role, name); err != nil || !stale.IsZero() {
+		return stale, err
+	}
+	return o.checkKubeletStarted(name)
+}
+
+// checkKubeletStarted reports a Node that is Ready only on the word of the previous K3s process. The API server responds
+// before the new kubelet starts, which may yet reject a setting. A kubelet renews the lease as soon as it runs.
+func (o *observer) checkKubeletStarted(name string) (condition.Condition, error) {
+	if o.renewedBy == o.pid || o.lease.renewTime.IsZero() {
+		return condition.Condition{}, nil
+	}
+	age, err := host.ProcessAge(o.pid)
+	if err != nil {
+		return condition.Condition{}, err
+	}
+	if time.Since(o.lease.renewTime) > age {
+		return condition.KubeNodeNotReported.New("name", name), nil
+	}
+	o.renewedBy = o.pid // so that a later clock jump changes nothing
+	return condition.Condition{}, nil
 }
 
 // ProbeKubelet checks the local kubelet's health endpoint, with a timeout of observeTimeout.

@@ -6,12 +6,14 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"os/exec"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/systemtest"
@@ -138,6 +140,34 @@ func TestObserver_ReportsNodeState(t *testing.T) {
 			require.Equal(t, c.want, o.observe(t.Context(), c.role, "muster-2"))
 		})
 	}
+}
+
+// After a restart, the Node keeps its Ready condition even if the new kubelet is about to reject a setting.
+func TestObserver_WaitsForKubeletOfCurrentProcess(t *testing.T) {
+	m, api := newMachine(t), newFakeAPI(t)
+	api.install(m, upstream.AdminKubeconfig)
+	o := &observer{root: m.root, timeout: observeTimeout}
+	defer o.close()
+	renewAt := func(at time.Time) {
+		api.setResponses(&api.lease, serve(fmt.Sprintf(`{"spec": {"renewTime": %q}}`, at.UTC().Format(metav1.RFC3339Micro))))
+	}
+	restart := func() {
+		k3s := exec.CommandContext(t.Context(), "sleep", "infinity")
+		require.NoError(t, k3s.Start())
+		t.Cleanup(func() { _ = k3s.Wait() }) // killed by the context
+		o.pid = k3s.Process.Pid
+	}
+	unready := func() condition.Condition { return o.observe(t.Context(), Server, "muster-2").Unready }
+
+	for range 2 {
+		renewAt(time.Now().Add(-time.Second))
+		restart()
+		require.Equal(t, condition.KubeNodeNotReported.New("name", "muster-2"), unready())
+		renewAt(time.Now().Add(time.Second))
+		require.Zero(t, unready())
+	}
+	renewAt(time.Now().Add(-time.Hour))
+	require.Zero(t, unready(), "the clock has jumped forward")
 }
 
 func TestObserver_ReportsUnreadyWhileLeaseIsStale(t *testing.T) {

@@ -185,19 +185,20 @@ func environmentFile(env map[string]string) string {
 
 // isRunning reports whether a K3s process is running in the role.
 func (s systemd) isRunning(ctx context.Context, role Role) (bool, error) {
-	is, _, err := s.status(ctx, role)
-	return is, err
+	pid, _, err := s.status(ctx, role)
+	return pid != 0, err
 }
 
-// status reports whether K3s is running, and how often systemd has restarted it since it was last started explicitly.
-func (s systemd) status(ctx context.Context, role Role) (running bool, restarts int, err error) {
+// status returns K3s's process ID, or 0 if it is not running, and how often systemd has restarted it since it was last
+// started explicitly. ActiveState would not do, because it is "activating" both before and after the process starts.
+func (s systemd) status(ctx context.Context, role Role) (pid, restarts int, err error) {
 	is, err := s.show(ctx, unitName(role))
 	if err != nil {
-		return false, 0, fmt.Errorf("watch K3s: %w", err)
+		return 0, 0, fmt.Errorf("watch K3s: %w", err)
 	}
 	restarts, _ = strconv.Atoi(is["NRestarts"]) // missing before systemd 235
-	// ActiveState is also "activating" between restarts, so check the PID.
-	return is["MainPID"] != "" && is["MainPID"] != "0", restarts, nil
+	pid, _ = strconv.Atoi(is["MainPID"])        // missing if there is no such unit
+	return pid, restarts, nil
 }
 
 // exitReason returns the last exit reason that K3s logged, or "" if it is unknown.

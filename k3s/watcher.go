@@ -158,11 +158,9 @@ func (w *watcher) watch(ctx context.Context) {
 	o := &observer{root: w.root, timeout: observeTimeout}
 	defer o.close()
 	var lastChange time.Time // of the state
-	var readySince time.Time
 	for {
 		w.mu.Lock()
 		spec, version, generation, crashes := w.spec, w.version, w.generation, w.crashes
-		wasReady := w.state.NodeReady
 		w.mu.Unlock()
 		var now State
 		if spec == nil {
@@ -203,14 +201,11 @@ func (w *watcher) watch(ctx context.Context) {
 		if changed {
 			w.changed.Notify()
 		}
-		if !wasReady {
-			readySince = time.Now()
-		}
 		interval := readyPollInterval
 		switch {
 		case spec == nil:
 			interval = unmanagedPollInterval
-		case isStarting(now, time.Since(readySince)):
+		case !now.NodeReady, !now.PodsReported:
 			interval = startingInterval(o.statusCost)
 		}
 		timer := time.NewTimer(interval)
@@ -223,13 +218,6 @@ func (w *watcher) watch(ctx context.Context) {
 		}
 		timer.Stop()
 	}
-}
-
-// isStarting reports whether K3s has yet to show that it keeps running. Right after a restart, the Node still has the
-// previous kubelet's Ready condition, and the new one may be about to reject a setting. A health check must not pass on
-// that one poll.
-func isStarting(state State, readyFor time.Duration) bool {
-	return !state.NodeReady || !state.PodsReported || readyFor < healthyPeriod
 }
 
 // startingInterval returns the pause between polls of a starting K3s, given how long systemctl took. The agent has a
@@ -261,13 +249,14 @@ func (w *watcher) observeUnmanaged(ctx context.Context) State {
 
 func (w *watcher) observe(ctx context.Context, o *observer, spec Spec, before crashLoop) (State, crashLoop) {
 	start := time.Now()
-	running, restarts, err := w.units.status(ctx, spec.Role)
+	pid, restarts, err := w.units.status(ctx, spec.Role)
 	o.statusCost = time.Since(start)
 	if err != nil {
 		return State{Unready: condition.K3sStatusUnknown.New("error", err)}, before
 	}
 	now := State{Unready: condition.K3sNotRunning.New("unit", shortUnitName(spec.Role))}
-	if running {
+	if pid != 0 {
+		o.pid = pid
 		now = o.observe(ctx, spec.Role, spec.NodeName)
 		now.Running, now.Certificate = true, readCertValidity(w.root, spec.Role)
 		if now.Unready.Code == condition.K3sStarting {

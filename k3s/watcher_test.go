@@ -32,14 +32,6 @@ func TestWatcher_DiscardsObservationsAfterRestart(t *testing.T) {
 	require.Empty(t, w.State())
 }
 
-func TestIsStarting_DistrustsNodeThatHasJustBecomeReady(t *testing.T) {
-	ready := State{NodeReady: true, PodsReported: true}
-	require.True(t, isStarting(ready, readyPollInterval))
-	require.False(t, isStarting(ready, healthyPeriod))
-	require.True(t, isStarting(State{NodeReady: true}, time.Hour))
-	require.True(t, isStarting(State{PodsReported: true}, time.Hour))
-}
-
 func TestStartingInterval_GrowsOnSlowMachine(t *testing.T) {
 	require.Equal(t, startingPollInterval, startingInterval(20*time.Millisecond))
 	require.Equal(t, 5*time.Second, startingInterval(500*time.Millisecond))

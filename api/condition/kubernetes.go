@@ -215,7 +215,7 @@ var (
 	})
 	KubeNodeNotReported = define(Definition{
 		Code: "KubeNodeNotReported", Type: TypeKubernetesNotReady, Severity: Pending,
-		Message: "Node {name} has not reported its status since the machine booted.",
+		Message: "Node {name} has not reported its status since K3s started.",
 	})
 	CNIMissing = define(Definition{
 		Code: "CNIMissing", Type: TypeKubernetesNotReady, Severity: Pending,
