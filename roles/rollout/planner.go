@@ -26,6 +26,7 @@ const (
 func Next(s Input) []Decision {
 	p := &planner{Input: s}
 	p.collectGarbage()
+	p.clearRecoveredFailures()
 	if p.IsReleaseDue() && p.hasNoRelease() {
 		p.decide(p.StartRelease(Image{}))
 	}

@@ -98,7 +98,7 @@ func (p *planner) superviseRequest(m *Machine, lease Lease) {
 }
 
 // recordFailure keeps other nodes from trying an image or configuration that failed. It never replaces another node's
-// failure that still applies.
+// failure.
 func (p *planner) recordFailure(m *Machine, f Failure) {
 	if f.Kind == KindConfiguration && f.Subject.ID != p.Configuration {
 		return // no other node is about to try it
@@ -106,9 +106,24 @@ func (p *planner) recordFailure(m *Machine, f Failure) {
 	if f.Kind != KindConfiguration && !m.canAddEntry(len(p.State.Failures), maxFailures) {
 		return
 	}
-	if earlier := p.State.Failure(f.Subject); earlier.Node == "" || p.hasRecovered(earlier) {
+	if p.State.Failure(f.Subject).Node == "" && !p.hasRecovered(f) {
 		p.decide(RecordFailure{f})
 	}
+}
+
+// clearRecoveredFailures deletes the failures of nodes that were only slow.
+func (p *planner) clearRecoveredFailures() {
+	for _, f := range p.State.Failures {
+		if p.hasRecovered(f) {
+			p.decide(ClearFailure{f})
+		}
+	}
+}
+
+// hasRecovered reports whether the node of a failure is healthy on that image or configuration.
+func (s *Input) hasRecovered(f Failure) bool {
+	m := s.machine(f.Node)
+	return m != nil && m.isHealthy() && m.current(f.Kind) == f.Subject.ID
 }
 
 // current returns the ID of the machine's current configuration or image, depending on kind.
@@ -182,7 +197,7 @@ func (s *Input) requestPriority(m *Machine) requestPriority {
 // checkRequest holds a request back if its subject has failed elsewhere, or if it waits for the window or a canary.
 func (r restart) checkRequest() condition.List {
 	switch failed := r.State.Failure(r.subject); {
-	case failed.Node == "" || r.m.Request.Force || r.hasRecovered(failed):
+	case failed.Node == "" || r.m.Request.Force:
 	case r.subject.Kind == KindConfiguration:
 		return condition.ConfigFailedOnPeer.New("node", failed.Node).List()
 	default:
@@ -195,16 +210,6 @@ func (r restart) checkRequest() condition.List {
 		return condition.WaitingForConfigTrial.New("node", canary.ID).List()
 	}
 	return nil
-}
-
-// hasRecovered reports whether a node that was recorded as failed is now healthy on that image or configuration, which
-// means that it was only slow.
-func (s *Input) hasRecovered(f Failure) bool {
-	m := s.machine(f.Node)
-	if m == nil || f == s.State.Regression.Failure {
-		return false
-	}
-	return m.isHealthy() && m.current(f.Kind) == f.Subject.ID
 }
 
 // RequestWaitReason returns what a node that requests a restart waits for. It returns no condition if the node only

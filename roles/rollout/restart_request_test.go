@@ -134,7 +134,10 @@ func TestRestartRequest_IsGrantedIfNodeCanBeSpared(t *testing.T) {
 		{"then nobody else tries that image", testSite(failed, withMachine("w2", upgraded)), "", notStayed},
 		{"but others restart", testSite(failed, withMachine("w2", requestsReboot)), "W2 acquired a lease to reboot", none},
 		{"or who is told to", testSite(failed, withMachine("w2", forced)), "W2 acquired a lease to reboot", none},
-		{"or when it was only late", testSite(failed, withMachine("w1", on("v2")), withMachine("w2", upgraded)), "W2 acquired a lease to reboot", none},
+		{
+			"or when it was only late", testSite(failed, withMachine("w1", on("v2")), withMachine("w2", upgraded)),
+			"image v2 may be retried; W2 acquired a lease to reboot", notStayed,
+		},
 		{
 			"and when it stays with it, everybody does", testSite(intoV2, failed, withMachine("w1", on("v2"), completed(3))),
 			"image v2 may be retried; W1 released its lease", notHealthy,

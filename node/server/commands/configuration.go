@@ -74,12 +74,7 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 		}
 		resp.Machines = append(resp.Machines, row)
 	}
-	failed := s.RolloutState.Failure(rollout.Configuration(wanted.ID()))
-	if rejection == nil && isHeldByAppliedNode(resp.Machines, failed.Node) {
-		rejection = condition.List{condition.ConfigHalted.New("node", failed.Node), condition.TypeRolloutHalted.Pending(
-			"The node keeps it, because it passed the health check, but the node is no longer healthy.")}
-	}
-	switch {
+	switch failed := s.RolloutState.Failure(rollout.Configuration(wanted.ID())); {
 	case wanted.Number == 0:
 	case rejection != nil && (failed.Node != "" || !progressing):
 		resp.State, resp.Conditions = api.ConfigurationHalted, rejection.Explain(now.Name)
@@ -99,15 +94,6 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 	return resp
 }
 
-// isHeldByAppliedNode reports whether nodes wait because of one that has accepted the configuration, and then failed.
-func isHeldByAppliedNode(rows []api.ConfigurationMachine, failedID string) bool {
-	hasApplied := func(m api.ConfigurationMachine) bool {
-		return m.ID == failedID && (m.Step == api.ConfigurationApplied || m.Step == api.ConfigurationPartial)
-	}
-	isHeld := func(m api.ConfigurationMachine) bool { return m.Conditions.Has(condition.ConfigFailedOnPeer) }
-	return slices.ContainsFunc(rows, hasApplied) && slices.ContainsFunc(rows, isHeld)
-}
-
 // configurationStep returns how far a node is with the site's configuration, and the conditions that explain it.
 func configurationStep(now rollout.Input, m *rollout.Machine) (api.ConfigurationStep, condition.List) {
 	own := m.Configuration
@@ -122,6 +108,9 @@ func configurationStep(now rollout.Input, m *rollout.Machine) (api.Configuration
 	case !m.Alive && !applied && !failedHere:
 		return api.ConfigurationOffline, condition.TypeRolloutProgressing.Pending(
 			"The node will apply the configuration when it is back online.").List()
+	case failedHere && applied:
+		return api.ConfigurationRejected, condition.TypeRolloutHalted.Pending(
+			"The node passed its health check and keeps the configuration, but it is no longer healthy.").List()
 	case wanted.ID == "", applied:
 		if !own.Unapplied.IsZero() {
 			return api.ConfigurationPartial, own.Unapplied.List()

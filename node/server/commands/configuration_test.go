@@ -383,28 +383,19 @@ func TestConfigurationPlan_NamesKeysWithoutEffectOnPackageInstallation(t *testin
 	require.Equal(t, want.List(), conditions)
 }
 
-// Without a halt, `config apply` would wait for ever for the nodes that the failure holds back.
-func TestIsHeldByAppliedNode_FollowsThePlanner(t *testing.T) {
-	subject := rollout.Configuration("2")
-	failed := &rollout.Machine{ID: "a", Alive: true, Configuration: rollout.ConfigurationStatus{ID: "2"}}
-	next := &rollout.Machine{ID: "b", Alive: true, HealthyFor: time.Hour, Configuration: rollout.ConfigurationStatus{ID: "1"}}
-	next.Request.Subject = subject
-	now := rollout.Input{Configuration: "2", Machines: []*rollout.Machine{failed, next}}
-	now.State = rollout.Apply(now.State, rollout.RecordFailure{Failure: rollout.Failure{Subject: subject, Node: failed.ID}})
-	isHeld := func() bool {
-		var rows []api.ConfigurationMachine
-		for _, m := range now.Machines {
-			step, conditions := configurationStep(now, m)
-			rows = append(rows, api.ConfigurationMachine{ID: m.ID, Step: step, Conditions: conditions.Explain(now.Name)})
-		}
-		return isHeldByAppliedNode(rows, failed.ID)
-	}
-	require.True(t, isHeld())
+// The node may be the last to apply the configuration, so that no other one waits for it.
+func TestConfiguration_IsHaltedWhileNodeThatAppliedItIsUnhealthy(t *testing.T) {
+	inOpenShop(t, func(s *shop) {
+		subject := rollout.Configuration(s.Snapshot().Configuration.TargetRevision().ID())
+		s.facts.Ready = false
+		s.run()
+		s.decide(rollout.RecordFailure{Failure: rollout.Failure{Subject: subject, Node: string(s.Self)}})
+		s.run()
+		status := s.requireState(api.ConfigurationHalted)
+		require.Equal(t, api.ConfigurationRejected, status.Machines[0].Step)
 
-	failed.Configuration.Pending = "2"
-	require.False(t, isHeld(), "a node that is still testing may yet report why it rolls back")
-
-	failed.Configuration.Pending = ""
-	failed.HealthyFor = time.Hour
-	require.False(t, isHeld(), "the node was only slow")
+		s.facts.Ready = true
+		s.run()
+		s.requireState(api.ConfigurationDone)
+	})
 }
