@@ -14,7 +14,9 @@ func TestNetworkStage_IsPendingUntilItHasRun(t *testing.T) {
 	c := boot(t)
 	copySelf(t, filepath.Join(c.shared, "is-network-stage-pending"))
 	isPending := func() bool { return c.run("/shared/is-network-stage-pending") == "true" }
+	isPendingWithoutAnswer := func() bool { return c.run("env", "PATH=/nowhere", "/shared/is-network-stage-pending") == "true" }
 	require.False(t, isPending(), "a machine with the package has no such unit")
+	require.False(t, isPendingWithoutAnswer())
 
 	unit, err := os.ReadFile("../../deploy/systemd/" + stage)
 	require.NoError(t, err)
@@ -25,7 +27,7 @@ func TestNetworkStage_IsPendingUntilItHasRun(t *testing.T) {
 	} {
 		require.NoError(t, os.WriteFile(filepath.Join(c.shared, name), []byte(text), 0o644))
 	}
-	c.run("sh", "-euc", `cp /shared/*.service /run/systemd/system
+	c.run("sh", "-euc", `cp /shared/*.service /usr/lib/systemd/system
 		systemctl mask --runtime systemd-networkd-wait-online.service
 		systemctl stop network-online.target
 		systemctl start --no-block slow-network.service
@@ -40,4 +42,5 @@ func TestNetworkStage_IsPendingUntilItHasRun(t *testing.T) {
 	c.run("touch", "/run/stage-done")
 	c.waitState(stage, "active")
 	require.False(t, isPending())
+	require.True(t, isPendingWithoutAnswer(), "no answer is no permission")
 }

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
+	"os"
 	"strings"
 	"time"
 
@@ -163,8 +165,14 @@ func IsBootStageRunning(ctx context.Context) bool {
 }
 
 // IsNetworkStagePending reports whether the cloud-config's network stage is running, or is still waiting for the
-// network. The unit is inactive during that wait, but has a job in both cases. It is false without systemd.
+// network. The unit is inactive during that wait, but has a job in both cases. If systemd does not answer, the
+// stage counts as pending on every machine that has the unit.
 func IsNetworkStagePending(ctx context.Context) bool {
-	job, err := host.Systemctl(ctx, "show", "--property=Job", "--value", "cos-setup-network.service")
-	return err == nil && strings.TrimSpace(job) != ""
+	const unit = "cos-setup-network.service"
+	job, err := host.Systemctl(ctx, "show", "--property=Job", "--value", unit)
+	if err != nil {
+		_, err := os.Stat("/usr/lib/systemd/system/" + unit)
+		return !errors.Is(err, fs.ErrNotExist)
+	}
+	return strings.TrimSpace(job) != ""
 }
