@@ -170,7 +170,9 @@ stages:
 `, newToken(t), machines, k3s, healthDeadline)
 }
 
-const emulatedCmdline = smoketest.EmulatedCmdline
+// emulatedCmdline also gives up hardening that only a test can spare. With ASLR, QEMU 7.2 translates the shared libraries
+// again for every process, which is a third of a boot's CPU time.
+const emulatedCmdline = smoketest.EmulatedCmdline + " norandmaps init_on_alloc=0"
 
 // disk builds a v1 disk with the given configuration, using `muster deploy disk`.
 func (s system) disk(t testing.TB, name, config string) string {

@@ -49,8 +49,7 @@ type machine struct {
 	net  *vm.Network
 }
 
-// capacity limits parallel tests to three, like hack/test-e2e. A test that needs a responsive API server takes two
-// units.
+// capacity limits parallel tests to three. A test that needs a responsive API server takes two units.
 var capacity = semaphore.NewWeighted(3)
 
 // parallel calls t.Parallel and acquires one unit of capacity.

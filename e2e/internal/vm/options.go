@@ -164,7 +164,10 @@ func qemuArgs(o Options, a Accelerator, p paths, tap string) []string {
 		o.Arch.CPUArgs(a == KVM)...)
 	if a != KVM && o.Arch != smoketest.ARM64 {
 		// Emulated AVX2 is slower than scalar code: SHA-256, which is most of an installation, takes 60% longer.
-		args = append(args, "-global", "x86_64-cpu.avx2=off")
+		// With ERMS the guest copies memory byte by byte, and LA57 adds a level to each page table walk.
+		for _, feature := range []string{"avx2", "erms", "la57"} {
+			args = append(args, "-global", "x86_64-cpu."+feature+"=off")
+		}
 	}
 	if o.Firmware != BIOS {
 		machineType := o.Arch.MachineType()
