@@ -143,15 +143,18 @@ RACETEST = CGO_ENABLED=1 $(GO) test -race -cpu 1
 test-e2e: require-root build ## run the lab and systemd scenarios, or those that RUN or SUITE selects (needs root; e2e/README.md)
 	@RUN='$(value RUN)' SKIP='$(value SKIP)' hack/test-e2e
 
+# The role planner's properties alone take over an hour on a slow core.
+PROPERTYTEST = $(GO) test $(TESTFLAGS) -timeout 3h
+
 .PHONY: test-properties
 test-properties: ## run the long property tests and simulations, which need no root
-	$(GO) test $(TESTFLAGS) -timeout 60m -run KeepsGuarantees ./roles/planner -rapid.checks=20000
-	$(GO) test $(TESTFLAGS) -timeout 30m -run 'Guarantees|FixedPoint' ./roles/rollout -rapid.checks=10000
-	$(GO) test $(TESTFLAGS) -timeout 30m -run KeepGuaranteesTogether ./node/site -rapid.checks=10000
-	$(GO) test $(TESTFLAGS) -timeout 30m -run KeepsGuarantees ./node/controller/workloadtrial -rapid.checks=5000
-	MUSTER_SIM_SEEDS=$${MUSTER_SIM_SEEDS:-200} $(GO) test $(TESTFLAGS) -timeout 60m -run 'UnderFaults|OverlappingViews|ClockSkew|Deterministic' -skip '^TestLong' ./e2e/sim
-	MUSTER_SIM_SEEDS=20 $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestSim_SimultaneousBoot' ./e2e/sim
-	packages=$$(hack/packages simulated) && $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$packages
+	$(PROPERTYTEST) -run KeepsGuarantees ./roles/planner -rapid.checks=20000
+	$(PROPERTYTEST) -run 'Guarantees|FixedPoint' ./roles/rollout -rapid.checks=10000
+	$(PROPERTYTEST) -run KeepGuaranteesTogether ./node/site -rapid.checks=10000
+	$(PROPERTYTEST) -run KeepsGuarantees ./node/controller/workloadtrial -rapid.checks=5000
+	MUSTER_SIM_SEEDS=$${MUSTER_SIM_SEEDS:-200} $(PROPERTYTEST) -run 'UnderFaults|OverlappingViews|ClockSkew|Deterministic' -skip '^TestLong' ./e2e/sim
+	MUSTER_SIM_SEEDS=20 $(PROPERTYTEST) -run '^TestSim_SimultaneousBoot' ./e2e/sim
+	packages=$$(hack/packages simulated) && $(PROPERTYTEST) -run '^TestLong' $$packages
 
 .PHONY: test-packages
 test-packages: require-root build ## run the long package tests, and the tests of the other modules (needs root)
