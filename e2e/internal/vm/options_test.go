@@ -36,8 +36,8 @@ func TestQEMUArgs_ReflectOptions(t *testing.T) {
 		}, tap), " ")
 	}
 	plain := line(func(*Options) {}, TCG, "")
-	require.Contains(t, plain, "-no-reboot -accel tcg,thread=multi,tb-size=2047 -cpu max -global x86_64-cpu.avx2=off")
-	require.Contains(t, plain, "-machine pc -m 1024 -smp 2")
+	require.Contains(t, plain, "-no-reboot -accel tcg,thread=multi,tb-size=2047 -cpu max -global x86_64-cpu.avx2=off "+
+		"-global x86_64-cpu.erms=off -global x86_64-cpu.la57=off -machine pc -m 1024 -smp 2")
 	require.Contains(t, plain, "-fw_cfg name=opt/muster/run,file=H -fw_cfg name=opt/a,file=1 -fw_cfg name=opt/b,file=2")
 	require.Contains(t, plain, "-drive if=none,id=disk0,format=qcow2,file=d.qcow2 -device virtio-blk-pci,drive=disk0")
 	require.NotContains(t, plain, "-netdev")
