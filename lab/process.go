@@ -1,16 +1,15 @@
 package lab
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -91,26 +90,17 @@ func (p processID) kill(ctx context.Context) error {
 
 // readStat returns a process's start time from /proc/PID/stat, and whether all of its threads have exited.
 func readStat(pid int) (start uint64, exited bool, err error) {
-	line, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
+	process, err := procfs.NewProc(pid)
 	if err != nil {
 		return 0, false, err
 	}
-	// The second field is the command in parentheses and may itself contain blanks and parentheses.
-	end := bytes.LastIndexByte(line, ')')
-	if end < 0 {
-		return 0, false, fmt.Errorf("parse /proc/%d/stat", pid)
+	stat, err := process.Stat()
+	if err != nil {
+		return 0, false, err
 	}
-	// What follows begins with field 3, the state (proc_pid_stat(5)); field 20 is the number of threads, and field
-	// 22 the start time.
-	fields := strings.Fields(string(line[end+1:]))
-	const stateField, threadsField, startField = 0, 20 - 3, 22 - 3
-	if len(fields) <= startField {
-		return 0, false, fmt.Errorf("parse /proc/%d/stat: %d fields", pid, len(fields))
-	}
-	start, err = strconv.ParseUint(fields[startField], 10, 64)
 	// The state is that of the main thread, which is also a zombie while another thread calls exec.
-	mainExited := fields[stateField] == "Z" || fields[stateField] == "X"
-	return start, mainExited && fields[threadsField] == "1", err
+	mainExited := stat.State == "Z" || stat.State == "X"
+	return stat.Starttime, mainExited && stat.NumThreads == 1, nil
 }
 
 // labProcesses finds the processes of the lab in dir by their arguments, as a fallback for lab.json.
