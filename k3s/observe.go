@@ -134,7 +134,7 @@ func (o *observer) checkReady(
 // checkKubeletStarted reports a Node that is Ready only on the word of the previous K3s process. The API server responds
 // before the new kubelet starts, which may yet reject a setting. A kubelet renews the lease as soon as it runs.
 func (o *observer) checkKubeletStarted(name string) (condition.Condition, error) {
-	if o.renewedBy == o.pid || o.lease.renewTime.IsZero() {
+	if o.renewedBy == o.pid {
 		return condition.Condition{}, nil
 	}
 	age, err := host.ProcessAge(o.pid)

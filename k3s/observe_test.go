@@ -39,7 +39,7 @@ func newFakeAPI(t *testing.T) *fakeAPI {
 	mux.HandleFunc("/api/v1/nodes/muster-2", func(w http.ResponseWriter, r *http.Request) { (*a.node.Load())(w, r) })
 	a.setResponses(&a.changes, serve(""))
 	mux.HandleFunc("/api/v1/nodes", func(w http.ResponseWriter, r *http.Request) { (*a.changes.Load())(w, r) })
-	a.setResponses(&a.lease, respondWith(404))
+	a.setResponses(&a.lease, func(w http.ResponseWriter, r *http.Request) { leaseRenewedAt(time.Now())(w, r) })
 	mux.HandleFunc("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/muster-2",
 		func(w http.ResponseWriter, r *http.Request) { (*a.lease.Load())(w, r) })
 	a.server = httptest.NewTLSServer(mux)
@@ -49,6 +49,10 @@ func newFakeAPI(t *testing.T) *fakeAPI {
 
 func (a *fakeAPI) setResponses(question *atomic.Pointer[http.HandlerFunc], h http.HandlerFunc) {
 	question.Store(&h)
+}
+
+func leaseRenewedAt(at time.Time) http.HandlerFunc {
+	return serve(fmt.Sprintf(`{"spec": {"renewTime": %q}}`, at.UTC().Format(metav1.RFC3339Micro)))
 }
 
 func nodeWith(condition, status, message string) string {
@@ -148,9 +152,7 @@ func TestObserver_WaitsForKubeletOfCurrentProcess(t *testing.T) {
 	api.install(m, upstream.AdminKubeconfig)
 	o := &observer{root: m.root, timeout: observeTimeout}
 	defer o.close()
-	renewAt := func(at time.Time) {
-		api.setResponses(&api.lease, serve(fmt.Sprintf(`{"spec": {"renewTime": %q}}`, at.UTC().Format(metav1.RFC3339Micro))))
-	}
+	renewAt := func(at time.Time) { api.setResponses(&api.lease, leaseRenewedAt(at)) }
 	restart := func() {
 		k3s := exec.CommandContext(t.Context(), "sleep", "infinity")
 		require.NoError(t, k3s.Start())
@@ -159,6 +161,11 @@ func TestObserver_WaitsForKubeletOfCurrentProcess(t *testing.T) {
 	}
 	unready := func() condition.Condition { return o.observe(t.Context(), Server, "muster-2").Unready }
 
+	restart()
+	for _, code := range []int{http.StatusNotFound, http.StatusTooManyRequests} {
+		api.setResponses(&api.lease, respondWith(code))
+		require.Equal(t, condition.KubeNodeNotReported.New("name", "muster-2"), unready(), code)
+	}
 	for range 2 {
 		renewAt(time.Now().Add(-time.Second))
 		restart()
@@ -189,7 +196,6 @@ func TestObserver_ReportsUnreadyWhileLeaseIsStale(t *testing.T) {
 		o.lease.observedAt, o.lease.lastProbe = o.lease.observedAt.Add(-later), o.lease.lastProbe.Add(-later)
 		return o.observe(t.Context(), Agent, "muster-2")
 	}
-	require.True(t, observe(0).NodeReady, "the kubelet has yet to make its lease")
 	renew(`"renewTime": "2026-01-01T12:00:00.000000Z"`)
 	require.True(t, observe(0).NodeReady)
 	require.True(t, observe(leaseDuration/2).NodeReady, "an election may keep it from one renewal")

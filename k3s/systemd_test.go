@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -45,7 +46,7 @@ func (f *fakeSystemd) systemctl(_ context.Context, args ...string) (string, erro
 			f.unit["FragmentPath"] = f.root + unitDir + "/k3s.service"
 		}
 	case "start":
-		f.unit["ActiveState"], f.unit["MainPID"] = "activating", "7"
+		f.unit["ActiveState"], f.unit["MainPID"] = "activating", strconv.Itoa(os.Getpid())
 	case "stop":
 		f.unit["ActiveState"], f.unit["MainPID"] = "inactive", "0"
 	}
