@@ -87,10 +87,9 @@ func (p *planner) superviseRequest(m *Machine, lease Lease) {
 		p.recordFailure(m, Failure{lease.Subject, m.ID})
 	case lease.Subject == p.State.Trial.Subject && p.holdsLeases():
 		return
-	case tried != "":
-		// The node succeeded, so the image or configuration was not at fault. A worker's success clears only a failure
-		// that it reported itself.
-		if f := p.State.Failure(lease.Subject); f.Node != "" && (f.Node == m.ID || m.Master) {
+	case tried != "" && m.Master:
+		// The master succeeded, so the image or configuration was not at fault. A worker's word does not suffice.
+		if f := p.State.Failure(lease.Subject); f.Node != "" {
 			p.decide(ClearFailure{f})
 		}
 	}
