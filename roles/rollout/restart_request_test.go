@@ -142,6 +142,10 @@ func TestRestartRequest_IsGrantedIfNodeCanBeSpared(t *testing.T) {
 			"and when it stays with it, everybody does", testSite(intoV2, failed, withMachine("w1", on("v2"), completed(3))),
 			"image v2 may be retried; W1 released its lease", notHealthy,
 		},
+		{
+			"but not while that worker is unhealthy", testSite(intoV2, failed, withMachine("w1", on("v2"), completed(3), unhealthy)),
+			"W1 released its lease", notHealthy,
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			require.Equal(t, c.want, describeNext(c.site))
