@@ -40,20 +40,20 @@ func (l *leaseMonitor) check(
 	path := "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/" + url.PathEscape(node)
 	var lease coordinationv1.Lease
 	err := c.GetJSON(ctx, path, &lease)
-	if isClientError(err) {
-		return condition.Condition{}, nil // the kubelet has not created it yet
-	}
-	if err != nil {
+	if err != nil && !isClientError(err) {
 		return condition.Condition{}, err
 	}
-	renewTime := ptr.Deref(lease.Spec.RenewTime, metav1.MicroTime{}).Time
+	// A lease that is missing, or that the server refuses to return, has not been renewed.
+	renewTime := ptr.Deref(lease.Spec.RenewTime, metav1.NewMicroTime(l.renewTime)).Time
 	if !renewTime.Equal(l.renewTime) || l.observedAt.IsZero() {
 		*l = leaseMonitor{renewTime: renewTime, observedAt: time.Now()}
 	}
 	// The kubelet can be configured to renew less often (nodeLeaseDurationSeconds).
 	configured := time.Duration(ptr.Deref(lease.Spec.LeaseDurationSeconds, 0)) * time.Second
 	if time.Since(l.observedAt) < max(leaseDuration, configured) {
-		l.seenAt = time.Now()
+		if err == nil {
+			l.seenAt = time.Now()
+		}
 		return condition.Condition{}, nil
 	}
 	if time.Since(l.lastProbe) >= writeProbeInterval {
@@ -66,7 +66,7 @@ func (l *leaseMonitor) check(
 func diagnoseStaleLease(ctx context.Context, c *kubeapi.Client, role Role, lease string) condition.Condition {
 	patch := fmt.Appendf(nil, `{"metadata": {"annotations": {"muster/tried": %q}}}`, time.Now().UTC().Format(time.RFC3339))
 	_, err := c.Do(ctx, http.MethodPatch, lease, patch)
-	if err == nil {
+	if err == nil || kubeapi.IsStatus(err, http.StatusNotFound) { // a running kubelet creates a missing lease
 		return condition.KubeletUnresponsive.New("unit", shortUnitName(role))
 	}
 	reason := firstLine(err.Error())

@@ -227,6 +227,19 @@ func TestObserver_ReportsUnreadyWhileLeaseIsStale(t *testing.T) {
 	require.Equal(t, condition.APIServerUnreachable, observe(0).Unready.Code, "one without its datastore knows nothing")
 	renew(`"renewTime": "2026-01-01T12:00:50.000000Z"`)
 	require.True(t, observe(time.Hour).NodeReady, "nobody could renew it meanwhile")
+
+	for code, want := range map[int]condition.Code{
+		http.StatusNotFound:        condition.KubeletUnresponsive,
+		http.StatusTooManyRequests: condition.KubernetesWriteFailed,
+	} {
+		api.setResponses(&api.lease, leaseRenewedAt(time.Now()))
+		require.True(t, observe(0).NodeReady)
+		seenAt := o.lease.seenAt
+		api.setResponses(&api.lease, respondWith(code))
+		require.True(t, observe(leaseDuration/2).NodeReady, code)
+		require.Equal(t, want, observe(leaseDuration/2).Unready.Code, code)
+		require.Equal(t, seenAt, o.lease.seenAt, code)
+	}
 }
 
 func TestObserver_RereadsNodeOnlyAfterChange(t *testing.T) {
