@@ -154,17 +154,21 @@ func foundSite(t *rapid.T, policy roles.Policy, others int) *stateMachine {
 	for range others {
 		h.powerOn(h.randomMachine(t, policy))
 	}
-	for {
-		static := roles.None
-		if !policy.Auto {
-			static = roles.Master
-		}
-		id := h.powerOn(Candidate{ID: h.newID(t), StaticRole: static, Policy: policy}).ID
-		if founding, reason := PlanFounding(id, h.visible()); len(reason) == 0 {
-			h.found(founding)
-			return h
+	static := roles.None
+	if !policy.Auto {
+		static = roles.Master
+	}
+	for range policy.FoundingSize() {
+		h.powerOn(Candidate{ID: h.newID(t), StaticRole: static, Policy: policy})
+		for _, id := range h.upIDs() { // only some machines are founders, and the newest need not be one
+			if founding, reason := PlanFounding(id, h.visible()); len(reason) == 0 {
+				h.found(founding)
+				return h
+			}
 		}
 	}
+	require.FailNow(t, "enough machines do not found a site")
+	return nil
 }
 
 func randomPolicy() *rapid.Generator[roles.Policy] {
