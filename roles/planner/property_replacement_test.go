@@ -40,11 +40,13 @@ func (h *stateMachine) corruptMaster(t *rapid.T) {
 	h.corrupt(h.pick(t, func(id roles.NodeID, m *simNode) bool { return m.up && h.memberOf(id) != "" }))
 }
 
-// lacksData reports whether an etcd member has lost its data, or is about to wipe it. Losing another could then cost the
-// quorum permanently.
+// lacksData reports whether an etcd member has lost its data, or is about to wipe it, perhaps for a decision that has
+// yet to commit. Losing another could then cost the quorum permanently.
 func (h *stateMachine) lacksData() bool {
 	return slices.ContainsFunc(slices.Collect(maps.Values(h.etcd)), func(id roles.NodeID) bool {
-		return h.nodes[id].corrupt || h.nodes[id].data.Epoch == 0 || h.state.RoleGenerations[id].IsPending()
+		wipes := func(d roles.Decision) bool { return roles.Apply(*h.state, d).RoleGenerations[id].IsPending() }
+		willWipe := h.state.RoleGenerations[id].IsPending() || slices.ContainsFunc(h.deferredPlans, wipes)
+		return h.nodes[id].corrupt || h.nodes[id].data.Epoch == 0 || willWipe
 	})
 }
 
