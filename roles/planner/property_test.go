@@ -584,7 +584,8 @@ func (h *stateMachine) round(t *rapid.T) {
 }
 
 func (h *stateMachine) checkRoleOrReason(t *rapid.T, plan Plan) {
-	moves := (&planner{Input: h.input()}).roleMoves()
+	p := &planner{Input: h.input()}
+	moves := p.roleMoves()
 	for _, m := range h.state.ActiveMembers() {
 		role := h.state.Roles[m.ID]
 		preferred, row := preferredRole(*h.state, m), h.state.Rows[m.ID]
@@ -592,7 +593,11 @@ func (h *stateMachine) checkRoleOrReason(t *rapid.T, plan Plan) {
 		obeyed := hasRole && (row == "" || row == h.state.Names[m.ID])
 		excused := slices.ContainsFunc(plan.Waiting, func(c condition.Condition) bool { return c.Node == string(m.ID) })
 		if i := slices.IndexFunc(moves, func(r roles.Reassignment) bool { return r.Successor == m.ID }); i >= 0 {
-			require.NotEmpty(t, plan.waitingOf(moves[i].ID), "the master does not say why it keeps its role")
+			reasons := plan.waitingOf(moves[i].ID)
+			if len(p.resizedNodes()) > 0 { // no role moves until the number of masters is right
+				reasons = append(reasons, plan.waitingOf("")...)
+			}
+			require.NotEmpty(t, reasons, "nothing says why the master keeps its role")
 			continue
 		}
 		require.True(t, obeyed || excused, "%s (static %q) has role %q for no reason", m.ID, m.StaticRole, role)
