@@ -126,6 +126,9 @@ func requireReachableMastersRejoin(t *testing.T, a *testAgent) {
 	require.NotContains(t, in.Plan().Kubernetes, "EMPTY", "a power cut has emptied the CA file")
 	in.KnownCA = "another"
 	require.Contains(t, in.Plan().Kubernetes, "EMPTY")
+	in.KnownCA = "c0ffee"
+	in.State.RoleGenerations[m.self()] = roles.RoleGeneration{N: 1}
+	require.Contains(t, in.Plan().Kubernetes, "EMPTY", "the master is about to wipe its data")
 }
 
 func TestRecovery_RestoresQuorumFromSurvivingMaster(t *testing.T) {

@@ -72,7 +72,9 @@ func (h *stateMachine) recoverLedger(t *rapid.T) {
 		t.Skip("not this time")
 	}
 	survivor := h.pick(t, func(id roles.NodeID, m *simNode) bool {
-		return h.inService(id) && m.ready && h.state.Roles[id].IsMaster() && h.memberOf(id) != "" && !m.Conflict
+		// For `muster site recover`, a master that is about to wipe its data has none.
+		hasData := m.ready && h.memberOf(id) != "" && !h.state.RoleGenerations[id].IsPending()
+		return h.inService(id) && h.state.Roles[id].IsMaster() && hasData && !m.Conflict
 	})
 	others := slices.DeleteFunc(h.ids(), func(id roles.NodeID) bool {
 		return id == survivor || !h.state.Roles[id].IsMaster()
