@@ -585,6 +585,11 @@ func (h *stateMachine) round(t *rapid.T) {
 
 func (h *stateMachine) checkRoleOrReason(t *rapid.T, plan Plan) {
 	p := &planner{Input: h.input()}
+	if h.etcdWasRemoved() && len(p.resizedNodes()) > 0 {
+		// No role moves until the number of masters is right, and that needs etcd.
+		require.NotEmpty(t, plan.waitingOf(""), "the site does not say why its roles do not change")
+		return
+	}
 	moves := p.roleMoves()
 	for _, m := range h.state.ActiveMembers() {
 		role := h.state.Roles[m.ID]
@@ -593,11 +598,7 @@ func (h *stateMachine) checkRoleOrReason(t *rapid.T, plan Plan) {
 		obeyed := hasRole && (row == "" || row == h.state.Names[m.ID])
 		excused := slices.ContainsFunc(plan.Waiting, func(c condition.Condition) bool { return c.Node == string(m.ID) })
 		if i := slices.IndexFunc(moves, func(r roles.Reassignment) bool { return r.Successor == m.ID }); i >= 0 {
-			reasons := plan.waitingOf(moves[i].ID)
-			if len(p.resizedNodes()) > 0 { // no role moves until the number of masters is right
-				reasons = append(reasons, plan.waitingOf("")...)
-			}
-			require.NotEmpty(t, reasons, "nothing says why the master keeps its role")
+			require.NotEmpty(t, plan.waitingOf(moves[i].ID), "the master does not say why it keeps its role")
 			continue
 		}
 		require.True(t, obeyed || excused, "%s (static %q) has role %q for no reason", m.ID, m.StaticRole, role)
