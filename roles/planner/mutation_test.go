@@ -30,6 +30,9 @@ func requireMutationsMatchApply(t *rapid.T, s roles.State, decisions []roles.Dec
 // block all other decisions.
 func requireAllowed(t require.TestingT, s roles.State, coordinator roles.NodeID, decisions []roles.Decision) {
 	for len(decisions) > 0 && s.IsMember(coordinator) { // otherwise another node would be planning
+		if masters := s.Masters(); s.Roles[coordinator] == roles.Worker && len(masters) > 0 {
+			coordinator = masters[0] // a demoted coordinator transfers its leadership
+		}
 		part := Plan{Decisions: decisions}.FirstBatch(s)
 		ledger := viewOf(t, s)
 		for _, m := range s.Members {
