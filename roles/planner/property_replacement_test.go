@@ -44,7 +44,11 @@ func (h *stateMachine) corruptMaster(t *rapid.T) {
 // yet to commit. Losing another could then cost the quorum permanently.
 func (h *stateMachine) lacksData() bool {
 	return slices.ContainsFunc(slices.Collect(maps.Values(h.etcd)), func(id roles.NodeID) bool {
-		wipes := func(d roles.Decision) bool { return roles.Apply(*h.state, d).RoleGenerations[id].IsPending() }
+		wipes := func(d roles.Decision) bool {
+			rename, _ := d.(roles.Rename)
+			rejoin, _ := d.(roles.RejoinMaster)
+			return rejoin.ID == id || (rename.ID == id && rename.Generation == h.state.RoleGenerations[id].N)
+		}
 		willWipe := h.state.RoleGenerations[id].IsPending() || slices.ContainsFunc(h.deferredPlans, wipes)
 		return h.nodes[id].corrupt || h.nodes[id].data.Epoch == 0 || willWipe
 	})
