@@ -43,13 +43,13 @@ func (p *planner) planControlPlane() {
 	case open > 0:
 		p.wait("", condition.MasterSlotsOpen.New("open", open, "total", wanted))
 	}
-	switch {
+	switch total := max(wanted, len(masters)); {
 	case len(p.Waiting) == reported:
 	case formed:
-		p.wait("", condition.ControlPlaneDegraded.New("ready", ready, "total", wanted))
+		p.wait("", condition.ControlPlaneDegraded.New("ready", ready, "total", total))
 	default:
 		p.wait("", condition.TypeSiteForming.Pending("The control plane is forming: {ready} of {total} masters are Ready.",
-			"ready", ready, "total", wanted))
+			"ready", ready, "total", total))
 	}
 }
 
