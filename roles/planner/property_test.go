@@ -585,16 +585,16 @@ func (h *stateMachine) round(t *rapid.T) {
 
 func (h *stateMachine) checkRoleOrReason(t *rapid.T, plan Plan) {
 	p := &planner{Input: h.input()}
-	if h.etcdWasRemoved() && len(p.resizedNodes()) > 0 {
-		// No role moves until the number of masters is right, and that needs etcd.
-		require.NotEmpty(t, plan.waitingOf(""), "the site does not say why its roles do not change")
-		return
+	moves, resized := p.roleMoves(), p.resizedNodes()
+	if len(resized) > 0 { // no role moves until the number of masters is right
+		hasReason := func(id roles.NodeID) bool { return len(plan.waitingOf(id)) > 0 }
+		require.True(t, hasReason("") || slices.ContainsFunc(resized, hasReason), "the number of masters is wrong for no reason")
+		moves = nil
 	}
-	moves := p.roleMoves()
 	for _, m := range h.state.ActiveMembers() {
 		role := h.state.Roles[m.ID]
 		preferred, row := preferredRole(*h.state, m), h.state.Rows[m.ID]
-		hasRole := role != roles.None && (preferred == roles.None || preferred.IsMaster() == role.IsMaster())
+		hasRole := role != roles.None && (preferred == roles.None || preferred.IsMaster() == role.IsMaster() || len(resized) > 0)
 		obeyed := hasRole && (row == "" || row == h.state.Names[m.ID])
 		excused := slices.ContainsFunc(plan.Waiting, func(c condition.Condition) bool { return c.Node == string(m.ID) })
 		if i := slices.IndexFunc(moves, func(r roles.Reassignment) bool { return r.Successor == m.ID }); i >= 0 {
