@@ -51,11 +51,11 @@ If it fails its health check, the previous application is restored.`,
 	undo := rolloutChangeCommand(&cobra.Command{
 		Use: "undo", Args: cobra.NoArgs,
 		Short: "Return to the previous release and its values (on a master)",
-		Long: `Set upgrade.release and applications.values in the site's configuration to what ran
-before the current release, and roll back to that without waiting for the window.
-Secrets that have changed since return too; the command and muster config status
-name their keys. If only new values are waiting or have failed,
-only those are undone.`,
+		Long: `Roll back to the release and values that ran before the current release, without
+waiting for the window. This overrides upgrade.release and applications.values
+until you change them in the site's configuration. Secrets that have changed since
+return too; the command and muster config status name their keys. If only new
+values are waiting or have failed, only those are undone.`,
 	}, api.RolloutUndo)
 	parent.AddCommand(
 		newStartCommand(), undo, newRepairCommand(),
