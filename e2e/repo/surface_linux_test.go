@@ -406,7 +406,7 @@ func (s productSource) ledgerSecrets() []string {
 
 // keyFunction matches the functions that generate or derive key material, and Muster's wrappers of them.
 var keyFunction = regexp.MustCompile(`^(hkdf\.\w+|rand\.(Read|Text))$|` +
-	`\b(Generate\w*(Key|Identity)|[dD]erive(Seed|Secret)?|randomSecret|NewSecret|Cipher)$`)
+	`\b(Generate\w*(Key|Identity)|[dD]erive(Seed|Secret)?|NewSecret|Cipher)$`)
 
 // keySources returns each call of a keyFunction or of token.Network.Key, with its caller and its labels.
 //

@@ -66,7 +66,7 @@ func TestPeerBuild_FailureLeavesCacheEmpty(t *testing.T) {
 	require.Empty(t, left)
 }
 
-// The tables name these versions, so they must match reference/measured.md unless changed deliberately.
+// The tables of docs/reference/benchmarks.md name these versions, so change them only deliberately.
 func TestPeerVersions_ArePinned(t *testing.T) {
 	versions, err := Versions("../peers")
 	require.NoError(t, err)

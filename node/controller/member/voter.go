@@ -44,7 +44,7 @@ func (c *VoterController) Reconcile(_ context.Context, s *site.Snapshot) (contro
 	if !wanted && !roles.IsRemoved(s.View, s.Self) && c.Raft.InRaftConfig() {
 		return controller.Result{Next: pollInterval}, nil
 	}
-	if wanted && lacksCoordinatorSecrets(s) {
+	if wanted && lacksServerToken(s) {
 		waiting := condition.TypeRoleChanging.Pending(
 			"The master will become a ledger voter once the coordinator has encrypted the masters' secrets for it.").List()
 		return controller.Result{Conditions: waiting, Next: pollInterval}, nil
@@ -60,9 +60,9 @@ func (c *VoterController) Reconcile(_ context.Context, s *site.Snapshot) (contro
 	return controller.Result{}, nil
 }
 
-// lacksCoordinatorSecrets reports whether the server token is not sealed to this new master yet. Only the
+// lacksServerToken reports whether the server token is not sealed to this new master yet. Only the
 // coordinator seals it, so a node that was elected without it would never get it.
-func lacksCoordinatorSecrets(s *site.Snapshot) bool {
+func lacksServerToken(s *site.Snapshot) bool {
 	self, err := site.PeerOf(s.Self)
 	if err != nil || !s.IsMaster() {
 		return false
