@@ -17,6 +17,10 @@ const (
 	settleTime = 2 * time.Minute
 	// maxInterruption is the longest time for which planned changes explain one failure.
 	maxInterruption = 15 * time.Minute
+	// maxSiteOutage is how long they explain that the site does not serve, once no node is offline for its restart.
+	maxSiteOutage = 90 * time.Second
+	// detectionTime is how long a failure can take to show, because the last success must expire first.
+	detectionTime = Interval + Grace
 )
 
 // Input is the site as one node sees it.
@@ -35,7 +39,8 @@ type Input struct {
 
 // Node is a member of the site.
 type Node struct {
-	ID roles.NodeID
+	ID       roles.NodeID
+	IsMaster bool
 	// Absence is why the node is not present, or zero if it is.
 	Absence condition.Condition
 	// Report is nil if there is no recent one.
@@ -64,6 +69,9 @@ var (
 // unaffectedChecks do not fail because of a restart or a trial, although their results may be missing.
 var unaffectedChecks = []api.CheckName{api.CheckDisks, api.CheckHardware, api.CheckBackup, api.CheckRevision}
 
+// servingChecks show that the site does not serve if they fail on its masters, which send the application's requests.
+var servingChecks = []api.CheckName{api.CheckKubernetes, api.CheckPodNetwork, api.CheckApplication}
+
 // precedence orders the states. A check has the last one that any of its results has.
 var precedence = []api.CheckState{
 	api.CheckNotApplicable, api.CheckPassing, api.CheckInterrupted, api.CheckUnknown, api.CheckFailing,
@@ -73,7 +81,10 @@ var precedence = []api.CheckState{
 type Evaluator struct {
 	restarts   map[roles.NodeID]time.Time // when a node was last restarting, for settleTime
 	lastChange time.Time                  // when any node was, or Input.IsChanging was set
+	lastBoot   time.Time                  // when a restarting node was last offline, or this one started
 	outages    map[source]outage
+	// downSince is when each of servingChecks began to show that the site does not serve.
+	downSince map[api.CheckName]time.Time
 }
 
 // source identifies a result. node is empty for the site's.
@@ -109,13 +120,14 @@ func (e *Evaluator) Evaluate(in Input) Evaluation {
 	outages := map[source]outage{}
 	for _, name := range api.CheckNames {
 		findings := in.findings(name)
+		isOverdue := e.timeSiteOutage(name, findings, in) >= maxSiteOutage
 		for i, f := range findings {
 			out.count(f)
 			if f.State.IsOK() {
 				continue
 			}
 			outages[f.source] = e.outageOf(f.source, in.Now)
-			if e.isExplainedByChange(f, outages[f.source], in) {
+			if e.isExplainedByChange(f, outages[f.source], in) && !isOverdue {
 				findings[i].State = api.CheckInterrupted
 			}
 		}
@@ -128,6 +140,11 @@ func (e *Evaluator) Evaluate(in Input) Evaluation {
 func (e *Evaluator) recordChanges(in Input) {
 	if e.restarts == nil {
 		e.restarts = map[roles.NodeID]time.Time{}
+		e.downSince = map[api.CheckName]time.Time{}
+		e.lastBoot = in.Now
+	}
+	if slices.ContainsFunc(in.Restarting, in.isAbsent) {
+		e.lastBoot = in.Now
 	}
 	maps.DeleteFunc(e.restarts, func(_ roles.NodeID, at time.Time) bool { return in.Now.Sub(at) >= settleTime })
 	for _, id := range in.Restarting {
@@ -152,8 +169,36 @@ func (e *Evaluator) outageOf(s source, now time.Time) outage {
 	if o, isOngoing := e.outages[s]; isOngoing {
 		return o
 	}
-	// A failure shows only when the last success has expired.
-	return outage{since: now, isPlanned: now.Sub(e.lastChange) < Interval+Grace}
+	return outage{since: now, isPlanned: now.Sub(e.lastChange) < detectionTime}
+}
+
+// timeSiteOutage returns how long a check has shown that the site does not serve, or zero. It counts from the earliest
+// time at which that can have begun, or from a later boot.
+func (e *Evaluator) timeSiteOutage(name api.CheckName, findings []finding, in Input) time.Duration {
+	if !slices.Contains(servingChecks, name) || !in.passesOnNoMaster(findings) {
+		delete(e.downSince, name)
+		return 0
+	}
+	if e.downSince[name].IsZero() {
+		e.downSince[name] = in.Now.Add(-detectionTime)
+	}
+	return min(in.Now.Sub(e.downSince[name]), in.Now.Sub(e.lastBoot))
+}
+
+// passesOnNoMaster reports whether a check applies on some master, and passes on none.
+func (in Input) passesOnNoMaster(findings []finding) bool {
+	applies := false
+	for _, f := range findings {
+		isMaster := slices.ContainsFunc(in.Nodes, func(n Node) bool { return n.ID == f.node && n.IsMaster })
+		switch {
+		case !isMaster, f.State == api.CheckNotApplicable:
+		case f.State == api.CheckPassing:
+			return false
+		default:
+			applies = true
+		}
+	}
+	return applies
 }
 
 // isExplainedByChange reports whether a planned change explains an outage. It never explains one that began before it.

@@ -25,7 +25,7 @@ func healthySite() Input {
 		for _, name := range api.CheckNames {
 			r.Node[name] = ResultOf()
 		}
-		in.Nodes = append(in.Nodes, Node{ID: id, Report: &r})
+		in.Nodes = append(in.Nodes, Node{ID: id, IsMaster: id != "c", Report: &r})
 	}
 	in.Nodes[0].Report.Site = Results{api.CheckAddons: ResultOf(), api.CheckApplication: ResultOf(), api.CheckBackup: ResultOf()}
 	return in
@@ -123,6 +123,73 @@ func TestEvaluate_ToleratesAnOfflineNodeOnlyForARestart(t *testing.T) {
 		in.Restarting = []roles.NodeID{restarting}
 		require.Equal(t, want, new(Evaluator).Evaluate(in).Health.Verdict(), restarting)
 	}
+}
+
+// A node holds its lease until its trial ends, which can take ten minutes.
+func TestEvaluate_ToleratesAnOutageOfTheSiteOnlyBriefly(t *testing.T) {
+	for name, c := range map[string]struct {
+		check   api.CheckName
+		failsOn []int
+		want    api.SiteVerdict
+	}{
+		"requests fail":                             {api.CheckApplication, []int{0, 1}, api.SiteDegraded},
+		"no master is Ready":                        {api.CheckKubernetes, []int{0, 1}, api.SiteDegraded},
+		"no pod has a network":                      {api.CheckPodNetwork, []int{0, 1, 2}, api.SiteDegraded},
+		"only the restarted master's requests fail": {api.CheckApplication, []int{1}, api.SiteUpdating},
+		"one master is not Ready":                   {api.CheckKubernetes, []int{1}, api.SiteUpdating},
+		"the masters miss one of them":              {api.CheckRedundancy, []int{0, 1, 2}, api.SiteUpdating},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var e Evaluator
+			in := healthySite()
+			in.Restarting = []roles.NodeID{"b"}
+			after := func(d time.Duration) api.SiteVerdict {
+				in.Now = in.Now.Add(d)
+				return e.Evaluate(in).Health.Verdict()
+			}
+			for _, i := range c.failsOn {
+				in.Nodes[i].Report.Node[c.check] = failed
+			}
+			require.Equal(t, api.SiteUpdating, after(0))
+			in.Nodes[1].Absence = condition.NodeNotSeen.New()
+			require.Equal(t, api.SiteUpdating, after(5*time.Minute), "a server's firmware takes minutes")
+			in.Nodes[1].Absence = condition.Condition{}
+			require.Equal(t, api.SiteUpdating, after(maxSiteOutage-time.Second))
+			require.Equal(t, c.want, after(time.Second))
+		})
+	}
+}
+
+func TestEvaluate_CountsAnOutageOfASingleMachineFromItsStart(t *testing.T) {
+	var e Evaluator
+	in := healthySite()
+	in.Nodes = in.Nodes[:1]
+	in.Restarting = []roles.NodeID{in.Self}
+	in.Nodes[0].Report.Node[api.CheckApplication] = failed
+	for elapsed := time.Duration(0); elapsed < maxSiteOutage; elapsed += 10 * time.Second {
+		require.Equal(t, api.SiteUpdating, e.Evaluate(in).Health.Verdict(), elapsed)
+		in.Now = in.Now.Add(10 * time.Second)
+	}
+	require.Equal(t, api.SiteDegraded, e.Evaluate(in).Health.Verdict())
+}
+
+func TestEvaluate_ToleratesMissingReplicasButNotFailingRequestsInATrial(t *testing.T) {
+	var e Evaluator
+	in := healthySite()
+	after := func(d time.Duration) api.SiteVerdict {
+		in.Now = in.Now.Add(d)
+		return e.Evaluate(in).Health.Verdict()
+	}
+	require.Equal(t, api.SiteHealthy, after(0))
+	in.IsChanging = true
+	in.Nodes[0].Report.Site[api.CheckApplication] = failed
+	require.Equal(t, api.SiteUpdating, after(time.Hour))
+	require.Equal(t, api.SiteUpdating, after(5*time.Minute))
+
+	in.Nodes[0].Report.Node[api.CheckApplication] = failed
+	in.Nodes[1].Report.Node[api.CheckApplication] = NotApplicable() // it has yet to learn the ports
+	require.Equal(t, api.SiteUpdating, after(time.Second), "the time without the replica does not count")
+	require.Equal(t, api.SiteDegraded, after(maxSiteOutage-detectionTime))
 }
 
 // Whatever a worker sends, it cannot hide a failure of the site, blame another node or choose ports.

@@ -17,7 +17,7 @@ func membersOf(s *site.Snapshot, now time.Time) (all []health.Node) {
 	states := s.Health(now)
 	isWorker := func(id roles.NodeID) bool { return !s.State.Roles[id].IsMaster() }
 	for _, id := range site.WatchedNodes(s.State) {
-		n := health.Node{ID: id}
+		n := health.Node{ID: id, IsMaster: !isWorker(id)}
 		switch state := states[id]; {
 		case roles.HasLeft(s.View, id) && id != s.Self, !state.Alive && s.State.HasJustJoined(id, state):
 			continue
