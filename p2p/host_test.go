@@ -15,6 +15,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
+	"github.com/quic-go/quic-go"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
@@ -279,8 +280,11 @@ func TestHost_DetectsConnectionWithOwnIdentity(t *testing.T) {
 	ours := newTestHost(t, n, func(c *HostConfig) { c.Identity = id })
 	require.NoError(t, ours.Refusals().IdentityConflict())
 	conn, err := dialSilently(t, ours, id)
-	require.NoError(t, err)
-	<-conn.Context().Done()
+	if err == nil { // the host may close the connection before the dial returns
+		<-conn.Context().Done()
+		err = context.Cause(conn.Context())
+	}
+	require.ErrorIs(t, err, &quic.ApplicationError{Remote: true})
 	ours.eventually(t, "the conflict", func() bool { return ours.Refusals().IdentityConflict() != nil })
 	require.ErrorIs(t, ours.Refusals().IdentityConflict(), identity.ErrConflict)
 	require.Empty(t, ours.Peers())
