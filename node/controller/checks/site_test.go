@@ -8,11 +8,17 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
+
+func TestMembersOf_MarksTheMasters(t *testing.T) {
+	s := controllertest.NewSingleNodeSite(t).Snapshot()
+	require.Equal(t, []health.Node{{ID: s.Self, IsMaster: true}}, membersOf(s, time.Now()))
+}
 
 func TestRevisionCheck_FailsAfterAWholeWindow(t *testing.T) {
 	hour := func(h int) time.Time { return time.Date(2026, 1, 1, h, 0, 0, 0, time.UTC) }
