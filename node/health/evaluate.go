@@ -19,8 +19,6 @@ const (
 	maxInterruption = 15 * time.Minute
 	// maxSiteOutage is how long they explain that the site does not serve, once no node is offline for its restart.
 	maxSiteOutage = 90 * time.Second
-	// detectionTime is how long a failure can take to show, because the last success must expire first.
-	detectionTime = Interval + Grace
 )
 
 // Input is the site as one node sees it.
@@ -169,7 +167,7 @@ func (e *Evaluator) outageOf(s source, now time.Time) outage {
 	if o, isOngoing := e.outages[s]; isOngoing {
 		return o
 	}
-	return outage{since: now, isPlanned: now.Sub(e.lastChange) < detectionTime}
+	return outage{since: now, isPlanned: now.Sub(e.lastChange) < SuccessLifetime}
 }
 
 // timeSiteOutage returns how long a check has shown that the site does not serve, or zero. It counts from the earliest
@@ -180,7 +178,7 @@ func (e *Evaluator) timeSiteOutage(name api.CheckName, findings []finding, in In
 		return 0
 	}
 	if e.downSince[name].IsZero() {
-		e.downSince[name] = in.Now.Add(-detectionTime)
+		e.downSince[name] = in.Now.Add(-SuccessLifetime)
 	}
 	return min(in.Now.Sub(e.downSince[name]), in.Now.Sub(e.lastBoot))
 }

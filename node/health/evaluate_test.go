@@ -189,7 +189,7 @@ func TestEvaluate_ToleratesMissingReplicasButNotFailingRequestsInATrial(t *testi
 	in.Nodes[0].Report.Node[api.CheckApplication] = failed
 	in.Nodes[1].Report.Node[api.CheckApplication] = NotApplicable() // it has yet to learn the ports
 	require.Equal(t, api.SiteUpdating, after(time.Second), "the time without the replica does not count")
-	require.Equal(t, api.SiteDegraded, after(maxSiteOutage-detectionTime))
+	require.Equal(t, api.SiteDegraded, after(maxSiteOutage-SuccessLifetime))
 }
 
 // Whatever a worker sends, it cannot hide a failure of the site, blame another node or choose ports.

@@ -25,6 +25,8 @@ const (
 	RetryInterval = 5 * time.Second
 	// Grace is how long a success usually counts after the next probe has become due.
 	Grace = 30 * time.Second
+	// SuccessLifetime is how long a success usually counts in all. A failure can take that long to show.
+	SuccessLifetime = Interval + Grace
 
 	// A check fails after maxFailures within failureWindow. That is just under a third of its probes.
 	maxFailures   = 7

@@ -68,7 +68,7 @@ func TestEvidence_PassesOnlyAfterARecentSuccess(t *testing.T) {
 				}
 			}
 		})
-		require.Less(rt, oldest, Interval+Grace)
+		require.Less(rt, oldest, SuccessLifetime)
 	})
 }
 

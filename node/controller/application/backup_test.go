@@ -54,7 +54,7 @@ func TestBackupCheck_FailsAloneAndExpires(t *testing.T) {
 		require.Equal(t, api.CheckPassing, results[api.CheckApplication].State)
 		require.Equal(t, api.CheckFailing, results[api.CheckBackup].State)
 
-		time.Sleep(health.Interval + health.Grace)
+		time.Sleep(health.SuccessLifetime)
 		results, _ = r.controller.Health()
 		require.NotContains(t, results, api.CheckBackup)
 	})

@@ -20,7 +20,7 @@ func (c *Controller) Health() (health.Results, health.Application) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	results := health.Results{api.CheckApplication: c.Evidence.Result()}
-	if time.Since(c.observedAt) < health.Interval+health.Grace {
+	if time.Since(c.observedAt) < health.SuccessLifetime {
 		results[api.CheckBackup] = c.backups
 	}
 	return results, c.observed

@@ -24,7 +24,7 @@ func TestMonitor_RecordsALastingFailureWithoutRollingBack(t *testing.T) {
 	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
 		index := r.Ledger.View().Index()
 		cluster.running["mqtt"] = "crash"
-		r.run(health.Interval + health.Grace)
+		r.run(health.SuccessLifetime)
 		require.Equal(t, api.CheckFailing, r.check().State)
 		require.Contains(t, r.check().Causes[0].String(), "mqtt")
 
@@ -38,7 +38,7 @@ func TestMonitor_RecordsALastingFailureWithoutRollingBack(t *testing.T) {
 		cluster.running["mqtt"] = "8"
 		r.run(2 * health.RetryInterval)
 		require.Equal(t, api.CheckPassing, r.check().State)
-		time.Sleep(health.Interval + health.Grace)
+		time.Sleep(health.SuccessLifetime)
 		require.Equal(t, api.CheckUnknown, r.check().State, "the controller has stopped")
 	})
 }

@@ -31,7 +31,7 @@ func timingOf(name api.CheckName) timing {
 		t.interval = 2 * time.Minute
 	case api.CheckPodNetwork: // after a reboot, the first pods start while the node's short health check is already running
 		t.interval = 10 * time.Second
-		t.grace = health.Interval + health.Grace - t.interval // a success lasts as long as that of any check
+		t.grace = health.SuccessLifetime - t.interval // a success lasts as long as that of any check
 	case api.CheckCustom:
 		t.timeout = CustomTimeout + health.RetryInterval
 		t.grace = t.timeout

@@ -93,7 +93,7 @@ func (p *Services) Probe(ctx context.Context, s *site.Snapshot) health.Result {
 	case r.State.IsOK():
 		p.emptyAt = time.Time{}
 		return health.Result{State: api.CheckPassing, Causes: warnings}
-	case len(ofBundle) == 0 && time.Since(p.emptyAt) < health.Interval+health.Grace:
+	case len(ofBundle) == 0 && time.Since(p.emptyAt) < health.SuccessLifetime:
 		return health.NotApplicable() // its pods may be starting, and there is no earlier success to cover that
 	default:
 		return r

@@ -49,7 +49,7 @@ func (w *Workloads) All() []api.Workload {
 	if w == nil {
 		return nil
 	}
-	if last := w.last.Load(); last != nil && time.Since(last.at) < health.Interval+health.Grace {
+	if last := w.last.Load(); last != nil && time.Since(last.at) < health.SuccessLifetime {
 		return last.value
 	}
 	return nil
