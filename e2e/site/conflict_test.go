@@ -144,7 +144,13 @@ func TestLongGenesis_AdminAbandonsStalledBootstrap(t *testing.T) {
 	require.True(t, promised, "a plan changes nothing")
 	joiners, err := s.Add(t.Context(), 3)
 	require.NoError(t, err)
-	require.Contains(t, s.run(bound, "muster", "site", "abandon", "--yes"), "has permanently left")
+	// The new nodes make a crowd, in which a lost master counts as reachable until its connection times out.
+	var out string
+	s.eventually(shortTimeout, "the node abandons the bootstrap", func() (err error) {
+		out, err = s.Exec(t.Context(), bound, "muster", "site", "abandon", "--yes")
+		return err
+	})
+	require.Contains(t, out, "has permanently left")
 	s.waitReady(formTimeout, append(joiners, bound)...)
 	require.Contains(t, s.requireExit(4, bound, "muster", "site", "abandon"), "member")
 
