@@ -16,8 +16,14 @@ import (
 )
 
 func TestMembersOf_MarksTheMasters(t *testing.T) {
-	s := controllertest.NewSingleNodeSite(t).Snapshot()
-	require.Equal(t, []health.Node{{ID: s.Self, IsMaster: true}}, membersOf(s, time.Now()))
+	s := controllertest.NewLANSite(t)
+	worker := s.Join("w1", roles.Worker)
+	s.Publish("w1", site.Facts{})
+	isMaster := map[roles.NodeID]bool{}
+	for _, n := range membersOf(s.SnapshotOf("w1"), time.Now()) {
+		isMaster[n.ID] = n.IsMaster
+	}
+	require.Equal(t, map[roles.NodeID]bool{s.ID("m1"): true, s.ID("m2"): true, worker: false}, isMaster)
 }
 
 func TestRevisionCheck_FailsAfterAWholeWindow(t *testing.T) {
