@@ -145,12 +145,7 @@ func TestLongGenesis_AdminAbandonsStalledBootstrap(t *testing.T) {
 	joiners, err := s.Add(t.Context(), 3)
 	require.NoError(t, err)
 	// The new nodes make a crowd, in which a lost master counts as reachable until its connection times out.
-	var out string
-	s.eventually(shortTimeout, "the node abandons the bootstrap", func() (err error) {
-		out, err = s.Exec(t.Context(), bound, "muster", "site", "abandon", "--yes")
-		return err
-	})
-	require.Contains(t, out, "has permanently left")
+	s.waitOutput(shortTimeout, "has permanently left", bound, "muster", "site", "abandon", "--yes")
 	s.waitReady(formTimeout, append(joiners, bound)...)
 	require.Contains(t, s.requireExit(4, bound, "muster", "site", "abandon"), "member")
 
