@@ -16,6 +16,11 @@ import (
 )
 
 func TestMembersOf_MarksTheMasters(t *testing.T) {
+	s := controllertest.NewSingleNodeSite(t).Snapshot()
+	require.Equal(t, []health.Node{{ID: s.Self, IsMaster: true}}, membersOf(s, time.Now()))
+}
+
+func TestMembersOf_DoesNotMarkWorkers(t *testing.T) {
 	s := controllertest.NewLANSite(t)
 	worker := s.Join("w1", roles.Worker)
 	s.Publish("w1", site.Facts{})
