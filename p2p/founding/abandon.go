@@ -20,8 +20,9 @@ type BlockedAttempt struct {
 var (
 	// ErrNotPromised means that this node has not promised to join any undecided bootstrap attempt.
 	ErrNotPromised = errors.New("this node is not part of a pending site bootstrap")
-	// errNotBlocked means that the attempt can finish without user intervention.
-	errNotBlocked = errors.New("the bootstrap will finish without intervention")
+	// errNotBlocked means that a quorum of the attempt's masters seems reachable. It does not mean that the attempt
+	// will finish, because a master's failure takes time to detect.
+	errNotBlocked = errors.New("the bootstrap may still finish")
 )
 
 func (m *machine) abandon(site string) error {
@@ -52,9 +53,9 @@ func (m *machine) blocked() (BlockedAttempt, error) {
 		Site: g.Site, Proposer: g.Proposer, Founders: g.Founders, Masters: g.Masters, Unreachable: m.node.unreachable(g.Masters),
 	}
 	if seen := len(g.Masters) - len(b.Unreachable); seen >= g.quorum() {
-		return b, fmt.Errorf("%d of the %d initial masters of site %s are reachable, enough to complete or "+
-			"abort it: %w",
-			seen, len(g.Masters), g.Site, errNotBlocked)
+		return b, fmt.Errorf("%w: %d of the %d initial masters of site %s seem reachable, which is enough to complete "+
+			"or abort it. If they have just been lost, try again in a minute",
+			errNotBlocked, seen, len(g.Masters), g.Site)
 	}
 	return b, nil
 }

@@ -83,6 +83,7 @@ func TestAbandon_IsRefusedUnlessAttemptIsBlocked(t *testing.T) {
 	s.tick("B")
 	_, err := s.nodes["B"].blocked()
 	require.ErrorIs(t, err, errNotBlocked, "B and C can abort it")
+	require.ErrorContains(t, err, "try again", "C may be lost too, before B can detect it")
 	require.ErrorIs(t, s.nodes["B"].abandon(s.nodes["B"].attempts.promised().Genesis.Site), errNotBlocked)
 	_, err = s.nodes["C"].blocked()
 	require.ErrorIs(t, err, ErrNotPromised)

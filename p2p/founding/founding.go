@@ -149,7 +149,7 @@ func (f *Founding) Certificate() (Certificate, bool) {
 }
 
 // Blocked returns the stalled attempt that this node has promised to join. It returns [ErrNotPromised] if there is
-// none, and another error if the attempt can finish without user intervention.
+// none, and another error while a quorum of the attempt's masters seems reachable.
 func (f *Founding) Blocked() (BlockedAttempt, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
