@@ -245,7 +245,8 @@ func (s *guideShop) rebuildWithOutage() {
 	require.Contains(s.t, s.muster(api.ExitTimeout, "", "fleet", "apply", "--yes", "--timeout", "10s"), "progressing")
 	s.waitReady(readyTimeout, "n1")
 	var why string
-	s.eventually(readyTimeout, "the shop says that it waits", func() error {
+	// The restore comes at the end of the rollout, after a restart of K3s and three other charts.
+	s.eventually(verdictTimeout, "the shop says that it waits", func() error {
 		why, _ = s.Exec(s.t.Context(), "n1", "muster", "why") // the exit code is the verdict
 		if s.store.onDownload.Load() != nil || !strings.Contains(why, "init container restore") {
 			return errors.New(why)
