@@ -2,9 +2,12 @@ package ledger
 
 import (
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
+	metrics "github.com/hashicorp/go-metrics/compat"
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
@@ -164,6 +167,62 @@ func TestElection_SucceedsWithVoterThatMissedRoleMove(t *testing.T) {
 			})
 		})
 	}
+}
+
+// dispatchHooks is a metrics sink that runs in Raft's main goroutine, before the leader appends an entry and after it
+// has begun to replicate it. Raft calls no other code of ours at the second point.
+type dispatchHooks struct {
+	*metrics.BlackholeSink
+	before, after func()
+}
+
+func (h dispatchHooks) SetGaugeWithLabels(key []string, _ float32, _ []metrics.Label) {
+	if slices.Contains(key, "dispatchNumLogs") {
+		h.before()
+	}
+}
+
+func (h dispatchHooks) AddSampleWithLabels(key []string, _ float32, _ []metrics.Label) {
+	if slices.Contains(key, "dispatchLog") {
+		h.after()
+	}
+}
+
+// setMetricsSink replaces the sink of all Raft servers in the process.
+func setMetricsSink(t *testing.T, sink metrics.MetricSink) {
+	_, err := metrics.NewGlobal(&metrics.Config{FilterDefault: true, TimerGranularity: time.Millisecond}, sink)
+	require.NoError(t, err)
+}
+
+// B's role moves to D while C is off, so D's promotion needs the votes of A, B and D. D acknowledges it before Raft on A
+// has switched to the new configuration, and B afterwards.
+func TestReconcileVoters_PromotesVoterThatAcknowledgesEarly(t *testing.T) {
+	repairtest.SkipSyncs(t)
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, 4, 3).found()
+		a, d := s.coordinator(), s.nodes[3]
+		others := slices.DeleteFunc(slices.Clone(s.nodes[:3]), func(n *testNode) bool { return n == a })
+		b, c := others[0], others[1]
+		s.setMasters(map[*testNode]roles.Role{b: roles.Worker, d: roles.MasterHA})
+		s.waitForIndex(a.Index())
+		c.stop()
+		require.NoError(t, d.SetVoter(true))
+
+		var dispatches atomic.Int32
+		blackhole := &metrics.BlackholeSink{}
+		defer setMetricsSink(t, blackhole)
+		setMetricsSink(t, dispatchHooks{
+			BlackholeSink: blackhole,
+			before:        func() { s.net.Cut(a.id(), b.id()) },
+			after: func() {
+				dispatches.Add(1)
+				time.Sleep(time.Millisecond) // virtual time passes only once D's answer has been processed
+				s.net.Heal()
+			},
+		})
+		s.waitForVoters(a, c, d)
+		require.Positive(t, dispatches.Load(), "Raft no longer calls the hooks")
+	})
 }
 
 // isInSync is the agent's criterion for an up-to-date replica.

@@ -109,13 +109,24 @@ func (v *Voter) applyStep(step Step, term uint64, servers []raft.Server) error {
 		v.contacts.reset(step.Server)
 		_, err = doRequest(v.raft, func() raft.IndexFuture { return v.raft.AddNonvoter(step.Server, address, 0, changeTimeout) })
 	case Promote:
-		_, err = doRequest(v.raft, func() raft.IndexFuture { return v.raft.AddVoter(step.Server, address, 0, changeTimeout) })
+		_, err = doRequest(v.raft, func() raft.IndexFuture { return v.raft.promote(step.Server, address) })
 	case Remove:
 		_, err = doRequest(v.raft, func() raft.IndexFuture { return v.raft.RemoveServer(step.Server, 0, changeTimeout) })
 	case TransferLeadership:
 		err = v.TransferLeadership("")
 	}
 	return err
+}
+
+// promote gives a non-voter its vote, and appends a barrier after that change.
+//
+// Raft v1.7.3 begins to replicate the change before it counts the new voter, and discards an acknowledgement that
+// arrives in between. Only a later entry brings another. In an idle ledger, a promotion that needs this vote would
+// otherwise never commit.
+func (c *client) promote(server raft.ServerID, address raft.ServerAddress) raft.IndexFuture {
+	promoted := c.AddVoter(server, address, 0, changeTimeout)
+	c.Barrier(changeTimeout) // only its entry matters, not its result
+	return promoted
 }
 
 // probeCandidates queries the server ID and last log index of the masters that are non-voters or unreachable. last is
