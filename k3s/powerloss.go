@@ -120,8 +120,8 @@ func (d *Driver) repair(ctx context.Context, role Role) error {
 	if _, err := d.started.load(); errors.Is(err, fs.ErrNotExist) {
 		broken, err := unsyncedBinaryDirs(d.opts.Root)
 		old, oldErr := unusedBinaryDirs(d.opts.Root)
-		errs = errors.Join(err, oldErr, removeMatching(d.opts.Root, podIPAMPaths...)) // leases of pods from before the boot
-		errs = errors.Join(errs, removeMatching(d.opts.Root, preloadGlob))            // they were never synced
+		errs = errors.Join(err, oldErr, removeMatching(d.opts.Root, podLeasePaths...)) // of pods from before the boot
+		errs = errors.Join(errs, removeMatching(d.opts.Root, preloadGlob))             // they were never synced
 		// They describe no running container, and only the kubelet could verify their checksums.
 		errs = errors.Join(errs, removeMatching(d.opts.Root, upstream.KubeletCheckpoints))
 		for _, dir := range slices.Concat(broken, old) {

@@ -73,6 +73,8 @@ func TestDriver_RemovesUnsyncedBinariesAfterReboot(t *testing.T) {
 	m.write(binDir+"/bin/k3s", "in part")
 	m.write(upstream.BinariesDir+"/cni/mine", "a person's own")
 	m.write(cniStateDir+"/networks/cbr0/10.42.0.5", "a pod that is gone")
+	m.write(cniStateDir+"/networks/cbr0/fd00:42::5", "another")
+	m.write(cniStateDir+"/networks/cbr0/last_reserved_ip.0", "10.42.0.5")
 	m.write(cniStateDir+"/networks/podman/10.88.0.5", "a container of Podman's")
 	boot := func(start int) {
 		require.NoError(t, os.RemoveAll(m.path("/run/muster")))
@@ -82,7 +84,9 @@ func TestDriver_RemovesUnsyncedBinariesAfterReboot(t *testing.T) {
 		require.NoError(t, d.Stop(t.Context()))
 	}
 	boot(1)
-	require.NoDirExists(t, m.path(cniStateDir+"/networks/cbr0"))
+	require.NoFileExists(t, m.path(cniStateDir+"/networks/cbr0/10.42.0.5"))
+	require.NoFileExists(t, m.path(cniStateDir+"/networks/cbr0/fd00:42::5"))
+	require.FileExists(t, m.path(cniStateDir+"/networks/cbr0/last_reserved_ip.0"), "or pods get each other's addresses")
 	require.FileExists(t, m.path(cniStateDir+"/networks/podman/10.88.0.5"))
 	require.NoDirExists(t, m.path(binDir))
 	require.FileExists(t, m.path(upstream.BinariesDir+"/cni/mine"))

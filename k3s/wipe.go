@@ -34,9 +34,16 @@ const (
 	preservedStoragePrefix = "storage-"
 )
 
-// podIPAMPaths are K3s's part of cniStateDir. Another cluster assigns this node another subnet.
-var podIPAMPaths = []string{
-	cniStateDir + "/networks/" + upstream.PodNetwork, cniStateDir + "/flannel", cniStateDir + "/results/" + upstream.PodNetwork + "-*",
+// podIPAMDir is where the host-local plugin allocates the addresses of K3s's pods. Another cluster assigns this node
+// another subnet.
+const podIPAMDir = cniStateDir + "/networks/" + upstream.PodNetwork
+
+// podLeasePaths are the files in cniStateDir that belong to one of K3s's pods. A lease is named after its address.
+//
+// They omit last_reserved_ip.N, after which host-local continues to allocate. Without it, the pods of a rebooted node
+// would get each other's addresses while Services still list the old ones, and requests would reach the wrong pod.
+var podLeasePaths = []string{
+	podIPAMDir + "/[0-9a-f]*", cniStateDir + "/flannel", cniStateDir + "/results/" + upstream.PodNetwork + "-*",
 	cniStateDir + "/results/cni-loopback-*",
 }
 
@@ -80,7 +87,7 @@ func wipe(root string, rejoining bool, now time.Time) (kept string, err error) {
 	for _, path := range wipedPaths {
 		errs = errors.Join(errs, remove(root+path))
 	}
-	errs = errors.Join(errs, removeMatching(root, upstream.TLSBackups), removeMatching(root, podIPAMPaths...),
+	errs = errors.Join(errs, removeMatching(root, upstream.TLSBackups, podIPAMDir), removeMatching(root, podLeasePaths...),
 		removeAllExcept(root+upstream.AgentDir, preservedAgentFiles), removeAllExcept(root+upstream.AgentDir+"/etc", preservedEtcFiles))
 	if !rejoining { // the cluster may still have pods for a rejoining node
 		errs = errors.Join(errs, removeAllExcept(root+pods.KubeletDir, preservedKubeletFiles), remove(root+podLogDir),
