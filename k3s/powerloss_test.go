@@ -72,10 +72,6 @@ func TestDriver_RemovesUnsyncedBinariesAfterReboot(t *testing.T) {
 	binDir := upstream.BinariesDir + "/" + strings.Repeat("ab", 32)
 	m.write(binDir+"/bin/k3s", "in part")
 	m.write(upstream.BinariesDir+"/cni/mine", "a person's own")
-	m.write(cniStateDir+"/networks/cbr0/10.42.0.5", "a pod that is gone")
-	m.write(cniStateDir+"/networks/cbr0/fd00:42::5", "another")
-	m.write(cniStateDir+"/networks/cbr0/last_reserved_ip.0", "10.42.0.5")
-	m.write(cniStateDir+"/networks/podman/10.88.0.5", "a container of Podman's")
 	boot := func(start int) {
 		require.NoError(t, os.RemoveAll(m.path("/run/muster")))
 		d := m.driver()
@@ -84,10 +80,6 @@ func TestDriver_RemovesUnsyncedBinariesAfterReboot(t *testing.T) {
 		require.NoError(t, d.Stop(t.Context()))
 	}
 	boot(1)
-	require.NoFileExists(t, m.path(cniStateDir+"/networks/cbr0/10.42.0.5"))
-	require.NoFileExists(t, m.path(cniStateDir+"/networks/cbr0/fd00:42::5"))
-	require.FileExists(t, m.path(cniStateDir+"/networks/cbr0/last_reserved_ip.0"), "or pods get each other's addresses")
-	require.FileExists(t, m.path(cniStateDir+"/networks/podman/10.88.0.5"))
 	require.NoDirExists(t, m.path(binDir))
 	require.FileExists(t, m.path(upstream.BinariesDir+"/cni/mine"))
 
@@ -95,4 +87,23 @@ func TestDriver_RemovesUnsyncedBinariesAfterReboot(t *testing.T) {
 	require.NoError(t, m.driver().Sync())
 	boot(2)
 	require.FileExists(t, m.path(binDir+"/bin/k3s"))
+}
+
+func TestDriver_RemovesOnlyPodLeasesAfterReboot(t *testing.T) {
+	m := newMachine(t)
+	const networks = cniStateDir + "/networks"
+	m.write(networks+"/cbr0/10.42.0.5", "a pod that is gone")
+	m.write(networks+"/cbr0/fd00:42::5", "another")
+	m.write(networks+"/cbr0/last_reserved_ip.0", "10.42.0.5")
+	m.write(networks+"/podman/10.88.0.5", "a container of Podman's")
+
+	d := m.driver()
+	require.NoError(t, d.Apply(t.Context(), joiningServer()))
+	m.waitStarts(1)
+	require.NoError(t, d.Stop(t.Context()))
+
+	require.NoFileExists(t, m.path(networks+"/cbr0/10.42.0.5"))
+	require.NoFileExists(t, m.path(networks+"/cbr0/fd00:42::5"))
+	require.FileExists(t, m.path(networks+"/cbr0/last_reserved_ip.0"), "or pods get each other's addresses")
+	require.FileExists(t, m.path(networks+"/podman/10.88.0.5"))
 }

@@ -23,7 +23,7 @@ var wipedPaths = []string{
 	upstream.ServerDir + "/tls", upstream.CredDir, upstream.ServerToken,
 	upstream.ServerDir + "/agent-token", upstream.ServerDir + "/node-token",
 	// Pods that start before flannel rewrites its directory would get addresses of another node's subnet.
-	upstream.FlannelDir, upstream.RunDir,
+	upstream.FlannelDir, upstream.RunDir, podIPAMDir,
 }
 
 const (
@@ -87,7 +87,7 @@ func wipe(root string, rejoining bool, now time.Time) (kept string, err error) {
 	for _, path := range wipedPaths {
 		errs = errors.Join(errs, remove(root+path))
 	}
-	errs = errors.Join(errs, removeMatching(root, upstream.TLSBackups, podIPAMDir), removeMatching(root, podLeasePaths...),
+	errs = errors.Join(errs, removeMatching(root, upstream.TLSBackups), removeMatching(root, podLeasePaths...),
 		removeAllExcept(root+upstream.AgentDir, preservedAgentFiles), removeAllExcept(root+upstream.AgentDir+"/etc", preservedEtcFiles))
 	if !rejoining { // the cluster may still have pods for a rejoining node
 		errs = errors.Join(errs, removeAllExcept(root+pods.KubeletDir, preservedKubeletFiles), remove(root+podLogDir),

@@ -107,6 +107,7 @@ func TestWipe_KeepsPodmanIPAMState(t *testing.T) {
 	podmanFiles := []string{cniStateDir + "/networks/podman/10.88.0.5", cniStateDir + "/results/podman-0123-eth0"}
 	ours := []string{
 		cniStateDir + "/networks/cbr0/10.42.0.5", cniStateDir + "/results/cbr0-4567-eth0", cniStateDir + "/flannel/4567",
+		cniStateDir + "/networks/cbr0/last_reserved_ip.0",
 	}
 	for _, path := range append(ours, podmanFiles...) {
 		m.write(path, "x")
