@@ -208,20 +208,23 @@ func TestReconcileVoters_PromotesVoterThatAcknowledgesEarly(t *testing.T) {
 		c.stop()
 		require.NoError(t, d.SetVoter(true))
 
-		var dispatches atomic.Int32
+		var cut, healed atomic.Bool
 		blackhole := &metrics.BlackholeSink{}
 		defer setMetricsSink(t, blackhole)
 		setMetricsSink(t, dispatchHooks{
 			BlackholeSink: blackhole,
-			before:        func() { s.net.Cut(a.id(), b.id()) },
+			before: func() {
+				s.net.Cut(a.id(), b.id())
+				cut.Store(true)
+			},
 			after: func() {
-				dispatches.Add(1)
 				time.Sleep(time.Millisecond) // virtual time passes only once D's answer has been processed
 				s.net.Heal()
+				healed.Store(true)
 			},
 		})
 		s.waitForVoters(a, c, d)
-		require.Positive(t, dispatches.Load(), "Raft no longer calls the hooks")
+		require.True(t, cut.Load() && healed.Load(), "Raft no longer calls both hooks")
 	})
 }
 
