@@ -27,9 +27,8 @@ import (
 func TestLongBackupScript_NeverHarmsGoodData(t *testing.T) {
 	t.Parallel()
 	systemtest.Needs(t, "root")
-	image := runBuildScript(t, "../fixtures/shop/build") + "/root"
 	for _, kind := range []string{"postgres", "volume"} {
-		out, err := exec.CommandContext(t.Context(), "../fixtures/shop/backup_test.sh", kind, image).CombinedOutput()
+		out, err := exec.CommandContext(t.Context(), "../fixtures/shop/run", "backup_test.sh", kind).CombinedOutput()
 		assert.NoError(t, err, "%s: %s", kind, out)
 	}
 }
