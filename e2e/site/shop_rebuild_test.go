@@ -1,15 +1,19 @@
 package site
 
 import (
+	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // The first failover needs only pg_rewind. After the second, the former primary has the empty timeline history that a
@@ -21,12 +25,7 @@ func TestReleaseShop_RebuildsDamagedInstance(t *testing.T) {
 		lost := s.waitPrimary()
 		customer.waitSelling()
 		s.waitReplicaHasSales(s.instanceOn(s.others(lost)[0]))
-		dataDirs := func() []string {
-			dirs, err := filepath.Glob(s.NodeDir(lost) + "/var-lib-rancher/k3s/storage/*/pgdata")
-			require.NoError(t, err)
-			return dirs
-		}
-		before := dataDirs()
+		before := s.dataDirs(lost)
 		require.Len(t, before, 1)
 		// Crash recovery, which precedes the rewind, then needs no earlier timeline.
 		_, err := s.kubectl("exec", "--namespace=shop", s.instanceOn(lost), "--container=postgres", "--",
@@ -41,7 +40,7 @@ func TestReleaseShop_RebuildsDamagedInstance(t *testing.T) {
 		})
 		s.waitReplicaHasSales(s.instanceOn(lost))
 		s.waitWhy(readyTimeout, lost, "The site is healthy")
-		return assert.ObjectsAreEqual(before, dataDirs())
+		return slices.Equal(before, s.dataDirs(lost))
 	}
 
 	require.True(t, failOver(func(string) {}), "an instance that could be rewound was rebuilt")
@@ -57,21 +56,33 @@ func TestReleaseShop_RebuildsDamagedInstance(t *testing.T) {
 	assert.Subset(t, customer.stored(), sold)
 }
 
-func TestRebuildScript_MarksOnlyDamagedInstance(t *testing.T) {
+// dataDirs returns the host's paths of the PostgreSQL data directories on a node. A new volume has a new path.
+func (s *postgresSite) dataDirs(node string) []string {
+	dirs, err := filepath.Glob(s.NodeDir(node) + "/var-lib-rancher/k3s/storage/*/pgdata")
+	require.NoError(s.t, err)
+	return dirs
+}
+
+// The logs come from the pg_rewind of the example's image, so the test fails if a new version rewords its errors.
+func TestLongRebuildScript_MarksOnlyDamagedInstance(t *testing.T) {
 	t.Parallel()
-	// run returns the log of a run of pg_rewind. The messages are those of PostgreSQL 15.
-	run := func(failures ...string) string {
-		const line = `{"logger": "pg_rewind", "msg": %q}` + "\n"
-		log := fmt.Sprintf(line, "pg_rewind: connected to server")
-		for _, failure := range failures {
-			log += fmt.Sprintf(line, "pg_rewind: error: could not "+failure)
+	systemtest.Needs(t, "root")
+	var outputs map[string]string
+	require.NoError(t, json.Unmarshal([]byte(runBuildScript(t, "../fixtures/shop/run", "rewind.sh")), &outputs))
+	require.Contains(t, outputs["intact"], "Done!")
+	require.Contains(t, outputs["missing old WAL"], "error: could not restore file")
+	// logOf returns an instance's log after a run of pg_rewind in each of the given states.
+	logOf := func(states ...string) (log string) {
+		for _, state := range states {
+			require.Contains(t, outputs, state)
+			for line := range strings.Lines(outputs[state]) {
+				log += fmt.Sprintf(`{"logger": "pg_rewind", "msg": %q}`+"\n", strings.TrimSpace(line))
+			}
+			log += `{"msg": "startup probe failing"}` + "\nnot JSON\n1\n"
 		}
-		return log + `{"msg": "startup probe failing"}` + "\nnot JSON\n1\n"
+		return log
 	}
-	emptyHistory := run("find common ancestor of the source and target cluster's timelines")
-	emptyWAL := run(`read file "/pgdata/pg_wal/000000010000000000000004": read 0 of 8192`, "read WAL record at 0/4000090")
-	replacedWAL := run("find previous WAL record at 0/30020F8: invalid record length at 0/30020F8: wanted 24, got 0")
-	missingWAL := run(`restore file "000000010000000000000003" from archive`, "find previous WAL record at 0/30020F8")
+	damaged := logOf("interrupted rewind")
 	const (
 		podTemplate = `{"metadata": {"name": %q, "uid": "uid-%[1]s", "labels": {"cnpg.io/instanceRole": %q}},
 			"status": {"conditions": [{"type": "Ready", "status": %q}]}}`
@@ -90,16 +101,18 @@ func TestRebuildScript_MarksOnlyDamagedInstance(t *testing.T) {
 		logStatus                             int
 		isMarked                              bool
 	}{
-		{"empty history", "True", "False", emptyHistory, 0, true},
-		{"empty WAL", "True", "False", emptyWAL, 0, true},
-		{"the primary's WAL", "True", "False", replacedWAL, 0, true},
-		{"missing WAL", "True", "False", strings.Repeat(missingWAL, 4), 0, false},
-		{"a later run has not failed", "True", "False", emptyHistory + run(), 0, false},
-		{"another program's message", "True", "False", strings.ReplaceAll(emptyHistory, `"pg_rewind"`, `"postgres"`), 0, false},
+		{"interrupted rewind", "True", "False", damaged, 0, true},
+		{"empty history", "True", "False", logOf("empty history"), 0, true},
+		{"empty WAL", "True", "False", logOf("empty WAL"), 0, true},
+		{"empty old WAL", "True", "False", logOf("empty old WAL"), 0, true},
+		{"zeroed old WAL", "True", "False", logOf("zeroed old WAL"), 0, true},
+		{"missing old WAL", "True", "False", strings.Repeat(logOf("missing old WAL"), 4), 0, false},
+		{"a later run has not failed", "True", "False", logOf("empty history", "intact"), 0, false},
+		{"another program's message", "True", "False", strings.ReplaceAll(damaged, `"pg_rewind"`, `"postgres"`), 0, false},
 		{"no rewind", "True", "False", "", 0, false},
-		{"the log is cut off", "True", "False", emptyHistory, 28, false},
-		{"the primary is not ready", "False", "False", emptyHistory, 0, false},
-		{"the instance is ready", "True", "True", emptyHistory, 0, false},
+		{"the log is cut off", "True", "False", damaged, 28, false},
+		{"the primary is not ready", "False", "False", damaged, 0, false},
+		{"the instance is ready", "True", "True", damaged, 0, false},
 	} {
 		pods := fmt.Sprintf(podTemplate, "db-1", "primary", c.primaryReady) + "," +
 			fmt.Sprintf(podTemplate, "db-2", "replica", c.replicaReady)

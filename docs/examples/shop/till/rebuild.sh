@@ -19,9 +19,13 @@ list_unready() {
 		| .[] | select(is_ready | not) | "\(.metadata.name) \(.metadata.uid)"'
 }
 
-# These errors mean that the instance's own timeline history or WAL is truncated or invalid. If WAL is only missing,
-# nothing follows the record's position. Such an instance can be intact, and have the only copy of some sales.
-damage='^pg_rewind: error: could not (find common ancestor|read file .*/pg_wal/.*: read |.* WAL record at [0-9A-F/]+: )'
+# The errors of pg_rewind that mean damage. "Could not find previous WAL record" without a reason is not among them:
+# an instance that only lacks old WAL can be intact, and have the only copy of some sales.
+damage='find common ancestor'                       # a timeline history is incomplete
+damage+='|read WAL record'                          # the latest WAL is missing or invalid
+damage+='|read file .*/pg_wal/.*: read [0-9]+ of'   # a WAL segment is truncated
+damage+='|find previous WAL record at [0-9A-F/]+: ' # old WAL is invalid
+damage="^pg_rewind: error: could not ($damage)"
 
 # Succeeds if the last run of pg_rewind has found damage. Only the log tells.
 is_damaged() { # POD
