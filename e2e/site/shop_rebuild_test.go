@@ -63,6 +63,25 @@ func (s *postgresSite) dataDirs(node string) []string {
 	return dirs
 }
 
+// rebuildByHand runs the guide's command for the replica on a node, and waits until the operator has copied it again.
+func (s *postgresSite) rebuildByHand(node string) {
+	s.t.Helper()
+	steps := readPage(s.t, "examples/shop-application")
+	i := slices.IndexFunc(steps, func(step guideStep) bool { return strings.Contains(step.command, "unrecoverable") })
+	require.GreaterOrEqual(s.t, i, 0, "the guide has no such command")
+	before := s.dataDirs(node)
+	require.Len(s.t, before, 1)
+	_, err := s.kubectl(strings.Fields(strings.Replace(steps[i].command, "NAME", s.instanceOn(node), 1))[1:]...)
+	require.NoError(s.t, err)
+	s.eventually(readyTimeout, "the replica has a new volume", func() error {
+		if dirs := s.dataDirs(node); len(dirs) != 1 || dirs[0] == before[0] {
+			return fmt.Errorf("the data directories are %q", dirs)
+		}
+		return nil
+	})
+	s.waitPrimary()
+}
+
 // The logs come from the pg_rewind of the example's image, so the test fails if a new version rewords its errors.
 func TestLongRebuildScript_MarksOnlyDamagedInstance(t *testing.T) {
 	t.Parallel()

@@ -48,7 +48,7 @@ func TestBackupScript_StopsOnSignalAsFirstProcess(t *testing.T) {
 	}
 }
 
-// The uplink stays down while the former primary rejoins, and while a backup hangs.
+// The uplink stays down while the former primary rejoins, while a backup hangs, and while a replica is rebuilt.
 func TestReleaseShop_FailsOverWithoutUplink(t *testing.T) {
 	s, customer := startShop(t, threeMasters, newConfig(t))
 	cutPrimary := func(title string) {
@@ -72,6 +72,8 @@ func TestReleaseShop_FailsOverWithoutUplink(t *testing.T) {
 	_, err := s.kubectl("create", "job", "offline", "--namespace=shop", "--from=cronjob/backup")
 	require.NoError(t, err)
 	cutPrimary("power cut without the uplink")
+	s.rebuildByHand(s.others(s.waitPrimary())[0])
+	customer.waitSelling()
 }
 
 // It follows docs/examples/shop-backups.md. Only the fleet directory and the store survive a rebuild. The settings newUntil and
