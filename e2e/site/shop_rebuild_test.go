@@ -90,6 +90,8 @@ func TestLongRebuildScript_MarksOnlyDamagedInstance(t *testing.T) {
 	require.NoError(t, json.Unmarshal([]byte(runBuildScript(t, "../fixtures/shop/run", "rewind.sh")), &outputs))
 	require.Contains(t, outputs["intact"], "Done!")
 	require.Contains(t, outputs["missing old WAL"], "error: could not restore file")
+	require.Contains(t, outputs["interrupted rewind"], "error: could not restore file")
+	require.Contains(t, outputs["unreadable WAL"], "error: could not read WAL record")
 	// logOf returns an instance's log after a run of pg_rewind in each of the given states.
 	logOf := func(states ...string) (log string) {
 		for _, state := range states {
@@ -126,6 +128,7 @@ func TestLongRebuildScript_MarksOnlyDamagedInstance(t *testing.T) {
 		{"empty old WAL", "True", "False", logOf("empty old WAL"), 0, true},
 		{"zeroed old WAL", "True", "False", logOf("zeroed old WAL"), 0, true},
 		{"missing old WAL", "True", "False", strings.Repeat(logOf("missing old WAL"), 4), 0, false},
+		{"unreadable WAL", "True", "False", logOf("unreadable WAL"), 0, false},
 		{"a later run has not failed", "True", "False", logOf("empty history", "intact"), 0, false},
 		{"another program's message", "True", "False", strings.ReplaceAll(damaged, `"pg_rewind"`, `"postgres"`), 0, false},
 		{"no rewind", "True", "False", "", 0, false},

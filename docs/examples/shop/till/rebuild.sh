@@ -19,19 +19,19 @@ list_unready() {
 		| .[] | select(is_ready | not) | "\(.metadata.name) \(.metadata.uid)"'
 }
 
-# The errors of pg_rewind that mean damage. "Could not find previous WAL record" without a reason is not among them:
-# an instance that only lacks old WAL can be intact, and have the only copy of some sales.
-damage='find common ancestor'                       # a timeline history is incomplete
-damage+='|read WAL record'                          # the latest WAL is missing or invalid
-damage+='|read file .*/pg_wal/.*: read [0-9]+ of'   # a WAL segment is truncated
-damage+='|find previous WAL record at [0-9A-F/]+: ' # old WAL is invalid
-damage="^pg_rewind: error: could not ($damage)"
+# The errors of pg_rewind that mean damage. Missing old WAL ("could not find previous WAL record") and a failed read are
+# not among them: the instance can be intact, and have the only copy of some sales.
+damage='find common ancestor'                           # a timeline history is incomplete
+damage+='|restore file .*\n.*could not read WAL record' # WAL after the last common checkpoint is missing
+damage+='|read file .*/pg_wal/.*: read [0-9]+ of'       # a WAL segment is truncated
+damage+='|.* WAL record at [0-9A-F/]+: '                # a WAL record is invalid
 
 # Succeeds if the last run of pg_rewind has found damage. Only the log tells.
 is_damaged() { # POD
 	request "$pods/$1/log?container=postgres" | jq --raw-input --null-input --exit-status --arg damage "$damage" '
-		reduce (inputs | fromjson? | objects | select(.logger == "pg_rewind") | .msg) as $line
-			(false; $line != "pg_rewind: connected to server" and (. or ($line | test($damage))))' >/dev/null
+		[inputs | fromjson? | objects | select(.logger == "pg_rewind") | .msg]
+		| .[rindex("pg_rewind: connected to server"):] | join("\n")
+		| test("pg_rewind: error: could not (\($damage))")' >/dev/null
 }
 
 list_unready | while read -r name uid; do
